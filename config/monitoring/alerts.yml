@@ -24,6 +24,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} takes no part in the cluster any more"
           description: Its log says why. One more failure may stop the cluster.
+      - alert: PunctualBrakeIsEngaged
+        expr: max(punctual_brakes{state="engaged"}) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: A brake holds work back
+          description: What the work needs is down, or somebody engaged it. `punctual brake list` says which.
       - alert: PunctualFiresLate
         expr: max(punctual_oldest_due_age_seconds) > 10
         for: 1m

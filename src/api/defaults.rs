@@ -5,10 +5,11 @@
 
 use serde_json::{Value, json};
 
-use crate::convert::{policy, rule};
+use crate::convert::{brake, policy, rule};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::brake::BrakeSpec;
 use punctual_model::policy::{MisfirePolicy, OverlapPolicy, RetryPolicy};
 use punctual_model::schedule::ScheduleSpec;
 use punctual_model::tenant::TenantSpec;
@@ -73,6 +74,7 @@ fn policies() -> Vec<(&'static str, Value)> {
         "dst_overlap": rule.dst_overlap, "jitter": rule.jitter,
     });
     vec![
+        ("Brake", json!(brake::spec_out(&BrakeSpec::default(), true))),
         (
             "MisfirePolicy",
             json!(policy::misfire_out(&MisfirePolicy::default())),

@@ -22,6 +22,7 @@ use crate::access::Rights;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Timestamp, duration};
 use punctual_leader::WorkerSeen;
+use punctual_model::brake::{Brake, BrakeState};
 use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_state::gates::{Gate, Hold, Subject};
 use punctual_state::reader::Reader;
@@ -94,6 +95,9 @@ impl<'a> Sight<'a> {
                 )
             },
             Hold::Until(at) => {
+                if let Some(brake) = gate.brake(&self.reader, subject) {
+                    return braked(gate, &what, brake, at);
+                }
                 let rate = rate_of(&self.reader, gate, subject);
                 let rate = rate.map(|r| format!(" ({} per {})", r.count, duration::format(r.per)));
                 let rate = rate.unwrap_or_default();
@@ -180,6 +184,20 @@ fn shut_by(gate: &str, what: &str, pause: &PauseInfo, is_told: bool) -> wire::Ex
     }
 }
 
+/// A brake that lets the next one go `at`.
+fn braked(gate: Gate, what: &str, brake: &Brake, at: Timestamp) -> wire::ExplainedGate {
+    let how = match (brake.state(), brake.rate()) {
+        (BrakeState::Opening, Some(rate)) => format!("is opening, at {} a second", rate.count),
+        _ if brake.spec.is_manual => "was engaged by hand".to_owned(),
+        _ => "is engaged until a probe succeeds".to_owned(),
+    };
+    let detail = format!("the brake of {what} {how}; the next one may go at {at}");
+    wire::ExplainedGate {
+        since: brake.slowed.map(|slowed| slowed.since.into()),
+        ..shut_until(gate.as_str(), detail, at)
+    }
+}
+
 /// What a gate is about.
 fn named(resident: &Resident, gate: Gate, subject: Subject<'_>) -> String {
     let queue = || {
@@ -191,12 +209,18 @@ fn named(resident: &Resident, gate: Gate, subject: Subject<'_>) -> String {
         Gate::TenantPause | Gate::TenantLimit | Gate::TenantRate => {
             format!("tenant {}", tenant_name(resident, subject.tenant))
         }
-        Gate::QueuePause | Gate::QueueAccess | Gate::QueueLimit | Gate::QueueRate => queue(),
-        Gate::KindPause => match subject.kind {
+        Gate::QueuePause
+        | Gate::QueueAccess
+        | Gate::QueueLimit
+        | Gate::QueueBrake
+        | Gate::QueueRate => queue(),
+        Gate::KindPause | Gate::KindBrake => match subject.kind {
             Some(kind) => format!("kind {kind}"),
             None => "the kind".to_owned(),
         },
-        Gate::KeyLimit | Gate::KeyRate => format!("key {}", subject.key.unwrap_or_default()),
+        Gate::KeyLimit | Gate::KeyBrake | Gate::KeyRate => {
+            format!("key {}", subject.key.unwrap_or_default())
+        }
     }
 }
 

@@ -73,6 +73,9 @@ punctual_leader::metrics! {
             "Time to answer by route, waiting for work or results included. A route appears with its first answer.";
         Executions: Gauge "executions" Count ["queue" "state"]
             "Open executions by queue and state; `parked` ones are ready and wait for their concurrency key.";
+        Brakes: Gauge "brakes" Count ["scope" "state"]
+            "Brakes of queues, kinds and keys that are `released`, `engaged` or `opening`."
+            => "Page when one is engaged for longer than your jobs can wait: what they need is down. `punctual brake list` says which.";
         Schedules: Gauge "schedules" Count []
             "Schedules, completed ones too.";
         Tenants: Gauge "tenants" Count []

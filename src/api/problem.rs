@@ -3,12 +3,12 @@
 //! Callers: every handler and action. Invariant: an answer with status 400 or above carries a code of [`Code::ALL`]; the
 //! list is served in the OpenAPI document and on the docs page.
 
+mod refusals;
+
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, Revision};
+use punctual_base::ids::Revision;
 use punctual_base::time::Millis;
 use punctual_leader::Unavailable;
-use punctual_model::command::outcome::{Quota, Refusal};
-use punctual_model::execution::ExecutionState;
 use punctual_raft::{BarrierError, ForwardError, MembershipError};
 use punctual_wire::{self as wire, FieldError};
 
@@ -78,6 +78,8 @@ codes! {
     IdConflict: "id_conflict", 409, false, "The chosen id belongs to another execution with other content.";
     UniqueKeyHeld: "unique_key_held", 409, false, "An open execution holds the unique key.";
     Overlap: "overlap", 409, false, "An execution of the schedule is open.";
+    DependencyNotFound: "dependency_not_found", 422, false, "An execution to run after does not exist.";
+    DependencyUnmet: "dependency_unmet", 409, false, "An execution to run after has not ended as it must.";
     ScheduleCompleted: "schedule_completed", 409, false, "The schedule is completed.";
     NotFinal: "not_final", 409, false, "The execution is not final.";
     AlreadyFinal: "already_final", 409, false, "The execution is final.";
@@ -304,148 +306,6 @@ impl From<MembershipError> for Error {
             MembershipError::Stopped => Code::Stopping,
         };
         Self::new(code, why.to_string())
-    }
-}
-
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        let (code, detail) = match refusal {
-            Refusal::NotInOffice => (Code::NoLeader, "leadership changed; nothing was done"),
-            Refusal::Superseded => return contended(),
-            Refusal::RevisionMismatch { current } => return changed(current),
-            Refusal::AlreadyExists { revision } => {
-                return Self {
-                    current_revision: Some(revision),
-                    ..Self::new(Code::AlreadyExists, "it exists already")
-                };
-            }
-            Refusal::UniqueKeyHeld { holder } => {
-                return blocked(Code::UniqueKeyHeld, &holder, "holds the unique key");
-            }
-            Refusal::Overlap { blocker } => {
-                let detail = "is open, and the schedule's overlap policy lets nothing run beside it; a trigger may say \
-                    \"overlap\": \"allow\"";
-                return blocked(Code::Overlap, &blocker, detail);
-            }
-            Refusal::QuotaExceeded {
-                quota,
-                limit,
-                current,
-            } => return quota_met(quota, limit, current),
-            Refusal::QueueInUse { open } => return queue_in_use(open),
-            Refusal::TenantNotFound => (
-                Code::TenantNotFound,
-                "the tenant does not exist; create it with PUT /v1/tenants/{tenant}",
-            ),
-            Refusal::QueueNotFound => (Code::QueueNotFound, "the queue does not exist"),
-            Refusal::ScheduleNotFound => (Code::ScheduleNotFound, "the schedule does not exist"),
-            Refusal::ExecutionNotFound => (Code::ExecutionNotFound, "the execution does not exist"),
-            Refusal::IdConflict => (
-                Code::IdConflict,
-                "the execution_id belongs to another execution with other content",
-            ),
-            Refusal::IdempotencyConflict => (
-                Code::IdempotencyConflict,
-                "the Idempotency-Key was used with another body; use a new key for a new request",
-            ),
-            Refusal::QueueNotAllowed => (
-                Code::QueueNotAllowed,
-                "the tenant is not among the queue's allowed_tenants",
-            ),
-            Refusal::NotFinal => (
-                Code::NotFinal,
-                "the execution is not final; cancel it first",
-            ),
-            Refusal::ScheduleCompleted => (
-                Code::ScheduleCompleted,
-                "the schedule is completed; give it a new rule with PUT",
-            ),
-            Refusal::Protected => (Code::Protected, "\"default\" always exists"),
-            Refusal::NotDeadLettered { state } => return not_dead(state),
-            Refusal::AlreadyFinal { state } => return already_final(state),
-            Refusal::OperationNotFound => (
-                Code::OperationNotFound,
-                "there is no such operation; ended ones are kept for 30 days",
-            ),
-            Refusal::OperationEnded => (
-                Code::OperationEnded,
-                "the operation has ended; begin another one",
-            ),
-            Refusal::Leased => (
-                Code::ExecutionLeased,
-                "a worker has it; cancel it, or wait until this attempt has ended",
-            ),
-        };
-        Self::new(code, detail)
-    }
-}
-
-fn not_dead(state: ExecutionState) -> Error {
-    let state = state.as_str();
-    let detail = format!("it is {state}; only dead letters are replayed or discarded");
-    Error::new(Code::NotDeadLettered, detail)
-}
-
-fn already_final(state: ExecutionState) -> Error {
-    let detail = match state {
-        ExecutionState::DeadLettered => "it is dead-lettered; replay it to run it again",
-        _ => "it has ended; submit new work",
-    };
-    Error::new(Code::AlreadyFinal, detail)
-}
-
-fn contended() -> Error {
-    let detail = "others kept changing the object while this request was planned; nothing was done";
-    Error::new(Code::Contended, detail).after(Millis::secs(1))
-}
-
-fn changed(current: Revision) -> Error {
-    let detail = match current.is_none() {
-        true => "it does not exist".to_owned(),
-        false => format!("its revision is \"{current}\" now; read it again and decide"),
-    };
-    Error {
-        current_revision: Some(current),
-        ..Error::new(Code::RevisionMismatch, detail)
-    }
-}
-
-fn blocked(code: Code, blocker: &ExecutionId, why: &str) -> Error {
-    Error {
-        blocker: Some(blocker.to_string()),
-        ..Error::new(code, format!("execution {blocker} {why}"))
-    }
-}
-
-fn queue_in_use(open: u64) -> Error {
-    let detail = match open {
-        0 => "a schedule names the queue".to_owned(),
-        n => format!("the queue holds {n} open executions"),
-    };
-    Error::new(Code::QueueInUse, detail)
-}
-
-fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
-    let (code, scope) = match quota {
-        Quota::OpenExecutions | Quota::Operations => (Code::QuotaExceeded, "tenant"),
-        Quota::MaxPending => (Code::QuotaExceeded, "queue"),
-        Quota::Schedules => (Code::QuotaReached, "tenant"),
-        Quota::Tenants | Quota::Queues | Quota::Keys | Quota::PausedKinds | Quota::Tokens => {
-            (Code::QuotaReached, "cluster")
-        }
-    };
-    let name = quota.as_str();
-    Error {
-        limit: Some(LimitMet {
-            name: name.to_owned(),
-            limit,
-            current,
-            scope,
-        }),
-        ..Error::new(
-            code,
-            format!("{name} of the {scope} is {limit}; {current} are in use"),
-        )
     }
 }
 

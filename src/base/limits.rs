@@ -115,6 +115,14 @@ bounds! {
     TOKEN_LIFE_MS: 1_000 ..= 315_360_000_000 "ms", "How long a token holds, when it ends by itself.";
     TOKEN_OVERLAP_MS: 0 ..= 2_592_000_000 "ms", "How long the former secret of a token still holds.";
     OPERATION_RATE: 1 ..= 1_000 "items", "Things that an operation deals with in a second.";
+    RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation or a brake comes up to full speed.";
+    AFTER: 0 ..= 100 "items", "Executions that one execution waits for.";
+    DEPENDENTS: 0 ..= 32 "items", "Executions that wait for one execution.";
+    BRAKES: 0 ..= 1_000 "items", "Brakes of the cluster.";
+    BRAKE_FAILED: 0 ..= 99 "percent", "Failures above which a brake engages.";
+    BRAKE_WINDOW: 1 ..= 64 "items", "Latest attempts by which a brake judges.";
+    PROBE_EVERY_MS: 1_000 ..= 3_600_000 "ms", "Time between two probes of a brake.";
+    SPARED: 0 ..= 100 "items", "Failures of one execution that spend no attempt because of a brake.";
     CANARY: 0 ..= 1_000 "items", "Executions that an operation makes first.";
     MAX_FAILED: 0 ..= 100 "percent", "Failures above which an operation pauses itself.";
     BACKFILL_TIMES: 0 ..= 100_000 "items", "Nominal times of a backfill.";
@@ -134,7 +142,8 @@ macro_rules! fields {
 // Which row a converter uses, for the OpenAPI document. A test sends a value beyond either end of each.
 fields! {
     AdvanceClock { by: CLOCK_ADVANCE_MS, }
-    Backfill { rate: OPERATION_RATE, canary: CANARY, max_failed: MAX_FAILED, }
+    Backfill { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
+    Brake { max_failed: BRAKE_FAILED, window: BRAKE_WINDOW, probe_every: PROBE_EVERY_MS, ramp: RAMP_MS, }
     Claim {
         worker_id: WORKER_ID_CHARACTERS,
         request_id: REQUEST_ID_CHARACTERS,
@@ -148,7 +157,7 @@ fields! {
         start_confirmation_ms: START_CONFIRMATION_MS,
     }
     CompleteLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
-    CreateOperation { rate: OPERATION_RATE, canary: CANARY, max_failed: MAX_FAILED, }
+    CreateOperation { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
     CreateToken {
         token: NAME_CHARACTERS,
         tenants: TOKEN_NAMES,
@@ -218,8 +227,10 @@ fields! {
         pause_after_failures: PAUSE_AFTER_FAILURES,
     }
     ScheduleBatch { items: BATCH_ITEMS, }
+    ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, }
     SubmitBatch { items: BATCH_ITEMS, }
     SubmitExecution {
+        after: AFTER,
         execution_id: NAME_CHARACTERS,
         kind: NAME_CHARACTERS,
         queue: NAME_CHARACTERS,

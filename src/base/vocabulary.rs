@@ -4,138 +4,11 @@
 //! `model`, which store them, and `wire`, which shows them; each gives on the ones that belong to it.
 //! Invariants: those of [`crate::record`], so new values go last; a word never changes.
 
-use std::fmt;
+mod words;
 
-use serde::de::{self, DeserializeSeed, Deserializer, EnumAccess, VariantAccess as _, Visitor};
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::width;
-
-macro_rules! words {
-    ($(
-        $(#[doc = $about:literal])+
-        enum $name:ident $(= $default:ident)? {
-            $($(#[doc = $meaning:literal])+ $value:ident: $word:literal,)+
-        }
-    )+) => {$(
-        $(#[doc = $about])+
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum $name {
-            $($(#[doc = $meaning])+ $value,)+
-        }
-
-        impl $name {
-            /// Every value, in stored order.
-            pub const ALL: &'static [Self] = &[$(Self::$value,)+];
-            const WORDS: &'static [&'static str] = &[$($word,)+];
-            const NAMES: &'static [&'static str] = &[$(stringify!($value),)+];
-
-            /// The word in requests and answers.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$value => $word,)+
-                }
-            }
-
-            /// All words, for messages.
-            #[must_use]
-            pub fn words() -> String {
-                Self::WORDS.join(", ")
-            }
-
-            /// The value of a word.
-            #[must_use]
-            pub fn from_word(word: &str) -> Option<Self> {
-                Self::ALL.iter().copied().find(|value| value.as_str() == word)
-            }
-        }
-
-        $(impl Default for $name {
-            fn default() -> Self {
-                Self::$default
-            }
-        })?
-
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                let name = match (serializer.is_human_readable(), self) {
-                    (true, _) => self.as_str(),
-                    $((false, Self::$value) => stringify!($value),)+
-                };
-                serializer.serialize_unit_variant(stringify!($name), *self as u32, name)
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                let names = match deserializer.is_human_readable() {
-                    true => Self::WORDS,
-                    false => Self::NAMES,
-                };
-                let values = Values { names, values: Self::ALL };
-                deserializer.deserialize_enum(stringify!($name), names, values)
-            }
-        }
-
-        #[cfg(feature = "schema")]
-        impl utoipa::PartialSchema for $name {
-            fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
-                let about = [$($about.trim(),)+].join("\n");
-                utoipa::openapi::schema::ObjectBuilder::new()
-                    .schema_type(utoipa::openapi::schema::Type::String)
-                    .enum_values(Some(Self::WORDS.iter().copied()))
-                    .description(Some(about))
-                    .into()
-            }
-        }
-
-        #[cfg(feature = "schema")]
-        impl utoipa::ToSchema for $name {}
-    )+};
-}
-
-/// Finds the value that stands there, by its name or its number.
-#[derive(Clone, Copy)]
-struct Values<T: 'static> {
-    names: &'static [&'static str],
-    values: &'static [T],
-}
-
-impl<'de, T: Copy> DeserializeSeed<'de> for Values<T> {
-    type Value = T;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<T, D::Error> {
-        deserializer.deserialize_identifier(self)
-    }
-}
-
-impl<'de, T: Copy> Visitor<'de> for Values<T> {
-    type Value = T;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "one of {}", self.names.join(", "))
-    }
-
-    fn visit_enum<A: EnumAccess<'de>>(self, found: A) -> Result<T, A::Error> {
-        let (value, rest) = found.variant_seed(self)?;
-        rest.unit_variant()?;
-        Ok(value)
-    }
-
-    fn visit_str<E: de::Error>(self, name: &str) -> Result<T, E> {
-        let mut known = self.names.iter().zip(self.values);
-        let found = known.find(|(known, _)| **known == name);
-        found
-            .map(|(_, value)| *value)
-            .ok_or_else(|| E::unknown_variant(name, self.names))
-    }
-
-    fn visit_u64<E: de::Error>(self, index: u64) -> Result<T, E> {
-        let found = self.values.get(width::to_usize(index)).copied();
-        found.ok_or_else(|| E::invalid_value(de::Unexpected::Unsigned(index), &self))
-    }
-}
+use words::{Values, words};
 
 words! {
     /// What a token is for. A token may have several.
@@ -242,6 +115,8 @@ words! {
         DeleteSchedules: "delete_schedules",
         /// Runs the nominal times of a past range of a schedule.
         Backfill: "backfill",
+        /// Changes settings of schedules.
+        UpdateSchedules: "update_schedules",
     }
 
     /// How a leased execution is cancelled.
@@ -288,6 +163,46 @@ words! {
         Replay: "replay",
         /// Tells of something that happened.
         Notification: "notification",
+        /// Submitted to run after others.
+        Dependency: "dependency",
+    }
+
+    /// How the executions in `after` must end.
+    enum RunIf = Succeeded {
+        /// All succeeded.
+        Succeeded: "succeeded",
+        /// All ended, and one at least is a dead letter or expired.
+        Failed: "failed",
+        /// All ended, in whatever way.
+        Ended: "ended",
+    }
+
+    /// What becomes of an execution whose `run_if` cannot hold any more.
+    enum Otherwise = Cancel {
+        /// It is cancelled.
+        Cancel: "cancel",
+        /// It becomes a dead letter, which can be replayed.
+        DeadLetter: "dead_letter",
+    }
+
+    /// Who engages and releases a brake.
+    enum BrakeMode = Automatic {
+        /// The outcomes of attempts.
+        Automatic: "automatic",
+        /// It is engaged until somebody sets another mode.
+        Manual: "manual",
+        /// There is no brake.
+        Off: "off",
+    }
+
+    /// How much a brake lets through.
+    enum BrakeState = Released {
+        /// Everything.
+        Released: "released",
+        /// Single probes.
+        Engaged: "engaged",
+        /// Twice as much with each step.
+        Opening: "opening",
     }
 
     /// What a notice tells.
@@ -304,6 +219,10 @@ words! {
         PausedItself: "paused_itself",
         /// A schedule has not succeeded for too long.
         NotSucceeded: "not_succeeded",
+        /// A brake has engaged by itself.
+        BrakeEngaged: "brake_engaged",
+        /// A brake has opened all the way.
+        BrakeReleased: "brake_released",
     }
 
     /// How an attempt ended.
@@ -350,6 +269,8 @@ words! {
         TotalTimeout: "total_timeout",
         /// Its tenant or schedule was removed with it.
         Removed: "removed",
+        /// The executions in its `after` did not end as `run_if` asks.
+        DependencyUnmet: "dependency_unmet",
     }
 
     /// What ended the lease that a stale call names.

@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand};
 use super::failure::Failure;
 use super::output::{Color, Format};
 use super::{
-    audit, backup, cluster, execution, exit, import, key, kind, operation, preview, queue,
+    audit, backup, brake, cluster, execution, exit, import, key, kind, operation, preview, queue,
     schedule, tenant, token, worker, workers,
 };
 use punctual_base::time::duration;
@@ -186,6 +186,9 @@ pub(super) enum Noun {
     /// Kinds of work: pause one everywhere.
     #[command(subcommand)]
     Kind(kind::Verb),
+    /// Circuit breakers: keep work waiting while what it needs is down.
+    #[command(subcommand)]
+    Brake(brake::Verb),
     /// Who shares the cluster, with what bounds.
     #[command(subcommand)]
     Tenant(tenant::Verb),

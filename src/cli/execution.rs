@@ -63,7 +63,7 @@ pub(super) enum Verb {
     Replay {
         /// Its id.
         execution: String,
-        /// Once more, although it was replayed.
+        /// Once more, although it was replayed; and without waiting for a dependency that failed.
         #[arg(long)]
         force: bool,
         /// Why.
@@ -136,6 +136,15 @@ pub(super) struct Submit {
     /// Run at this instant.
     #[arg(long, value_name = "TIME")]
     due_at: Option<String>,
+    /// Run after this execution has ended; may be given several times.
+    #[arg(long, value_name = "EXECUTION")]
+    after: Vec<String>,
+    /// How they must end: succeeded (default), failed or ended.
+    #[arg(long, value_name = "END")]
+    run_if: Option<String>,
+    /// If they end differently: cancel (default) or dead_letter.
+    #[arg(long, value_name = "POLICY")]
+    otherwise: Option<String>,
     /// 0 to 9, 9 is highest.
     #[arg(long, value_name = "N")]
     priority: Option<u8>,
@@ -329,6 +338,9 @@ async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code
     body.set("execution_id", submit.id);
     body.set("delay", submit.delay);
     body.set("due_at", submit.due_at);
+    body.set("after", (!submit.after.is_empty()).then_some(submit.after));
+    body.set("run_if", submit.run_if);
+    body.set("otherwise", submit.otherwise);
     body.set("priority", submit.priority);
     body.set_in("retry", "max_attempts", submit.max_attempts);
     body.set_in("unique", "key", submit.unique_key);
@@ -434,6 +446,7 @@ fn show(e: &Execution, output: &Output) {
         ("kind", e.kind.clone()),
         ("queue", e.queue.clone()),
         ("payload", e.payload.as_ref().map(brief).unwrap_or_default()),
+        ("after", e.after.join(", ")),
         ("nominal", shown(e.nominal_at)),
         ("due", shown(e.due_at)),
         ("started", shown(e.started_at)),

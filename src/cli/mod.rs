@@ -16,6 +16,7 @@ mod args;
 mod audit;
 mod backup;
 mod body;
+mod brake;
 mod cluster;
 mod compare;
 mod config;
@@ -97,6 +98,7 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Queue(verb) => queue::run(verb, &client, output).await,
         Noun::Key(verb) => key::run(verb, &client, output).await,
         Noun::Kind(verb) => kind::run(verb, &client, output).await,
+        Noun::Brake(verb) => brake::run(verb, &client, output).await,
         Noun::Tenant(verb) => tenant::run(verb, &client, output).await,
         Noun::Workers(verb) => workers::run(verb, &client, output).await,
         Noun::Token(verb) => token::run(verb, &client, output).await,

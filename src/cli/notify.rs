@@ -1,6 +1,6 @@
 //! Notices, as flags.
 //!
-//! Callers: `schedule put|set`, `execution submit`.
+//! Callers: `schedule put|set`, `execution submit`, `brake put`.
 
 use clap::Args;
 use serde_json::json;
@@ -13,7 +13,7 @@ const HEADING: &str = "Notices";
 #[derive(Debug, Args)]
 pub(super) struct NotifyArgs {
     /// Give notice of this: dead_lettered, failed, succeeded; of a schedule also skipped, paused_itself, not_succeeded_within:2h.
-    /// May be given several times.
+    /// Of a brake: brake_engaged, brake_released. May be given several times.
     #[arg(long, value_name = "EVENT", help_heading = HEADING)]
     notify_on: Vec<String>,
     /// Post notices to this URL, such as an incoming webhook of Slack.

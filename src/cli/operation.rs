@@ -10,7 +10,7 @@ use super::paging::{self, PageArgs};
 use punctual_client::{Answer, Client, Steer};
 use punctual_wire::{
     Backfill, CancelMode, CreateOperation, ExecutionState, Instant, Operation, OperationAction,
-    OperationFilter, OperationObstacle, OperationState, Overlap, SteerOperation,
+    OperationFilter, OperationObstacle, OperationState, Overlap, Span, SteerOperation,
 };
 
 /// Verbs of `operation`.
@@ -61,6 +61,8 @@ enum Action {
     PauseSchedules,
     /// Resume schedules.
     ResumeSchedules,
+    /// Change settings of schedules.
+    UpdateSchedules,
     /// Delete schedules.
     DeleteSchedules,
 }
@@ -76,6 +78,9 @@ pub(super) struct Start {
     /// End the leases of running executions at once, instead of asking their workers; for cancel.
     #[arg(long)]
     now: bool,
+    /// New queue, priority, retry or timeouts, such as '{"priority": 7}'; for update-schedules.
+    #[arg(long, value_name = "JSON", value_parser = |text: &str| text.parse::<serde_json::Value>())]
+    set: Option<serde_json::Value>,
     #[command(flatten)]
     care: Care,
 }
@@ -147,6 +152,9 @@ struct Care {
     /// Most things in a second.
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
+    /// Come up to that rate in this time.
+    #[arg(long, value_name = "DURATION")]
+    ramp: Option<Span>,
     /// Make so many executions first, and go on when each has been tried.
     #[arg(long, value_name = "N")]
     canary: Option<u32>,
@@ -206,16 +214,24 @@ async fn start(start: Start, client: &Client, output: &Output) -> Result<(), Fai
             Action::Cancel => OperationAction::Cancel,
             Action::PauseSchedules => OperationAction::PauseSchedules,
             Action::ResumeSchedules => OperationAction::ResumeSchedules,
+            Action::UpdateSchedules => OperationAction::UpdateSchedules,
             Action::DeleteSchedules => OperationAction::DeleteSchedules,
         },
         tenant: Some(client.tenant().to_owned()),
         filter: start.filter.body(),
         reason: care.reason,
         rate: care.rate,
+        ramp: care.ramp,
         canary: care.canary,
         max_failed: care.max_failed,
         mode: start.now.then_some(CancelMode::Now),
+        set: None,
     };
+    // As it was given, so that the server judges every field of it.
+    let mut body = serde_json::json!(body);
+    if let (Some(fields), Some(set)) = (body.as_object_mut(), start.set) {
+        fields.insert("set".to_owned(), set);
+    }
     let answer = client.create_operation(&body, care.dry_run).await?;
     begun(&answer, output);
     Ok(())
@@ -233,6 +249,7 @@ pub(super) async fn backfill(
         overlap: range.overlap,
         reason: care.reason,
         rate: care.rate,
+        ramp: care.ramp,
         canary: care.canary,
         max_failed: care.max_failed,
     };

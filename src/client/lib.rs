@@ -43,6 +43,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+mod brakes;
 mod call;
 mod cluster;
 mod error;
@@ -61,6 +62,7 @@ mod token;
 mod transport;
 pub mod worker;
 
+pub use brakes::BrakeOf;
 pub use call::{Answer, Call, Method};
 pub use cluster::Backup;
 pub use error::Error;

@@ -1,7 +1,7 @@
 //! Calls on operations.
 
 use super::{Answer, Client, Error, Method, segment};
-use punctual_wire::{Backfill, CreateOperation, Operation, Page, SteerOperation};
+use punctual_wire::{Backfill, Operation, Page, SteerOperation};
 
 use super::lists::paged;
 
@@ -18,13 +18,13 @@ pub enum Steer {
 
 impl Client {
     /// Begins an operation on the work of this client's tenant, unless the body names another. With `dry_run` the answer only says how
-    /// much matches, and shows the first of it.
+    /// much matches, and shows the first of it. `body` is a [`punctual_wire::CreateOperation`] or JSON of that form.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 429 `quota_exceeded`.
-    pub async fn create_operation(
+    pub async fn create_operation<B: serde::Serialize + ?Sized + Sync>(
         &self,
-        body: &CreateOperation,
+        body: &B,
         dry_run: bool,
     ) -> Result<Answer<Operation>, Error> {
         let call = Self::with_body(Method::Post, "/v1/operations".into(), body)?;

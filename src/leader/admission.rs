@@ -14,10 +14,10 @@ mod settled;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admission::gates::{Gate, held_by, is_limited, is_priority_first, weight};
+use crate::admission::gates::{Gate, Picked, is_limited, is_priority_first, weight};
 use crate::lines::page::{Page, Wanted};
 use crate::lines::{Filter, HeldBy, Line, Offer, Order};
-use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_state::resident::Resident;
@@ -35,6 +35,8 @@ struct Sharer {
     line: Line,
     seat: Option<Seat>,
     leased: u64,
+    /// Those of `leased` whose end is reported and not yet applied.
+    ending: BTreeSet<ExecutionId>,
     spent: u64,
     weight: u64,
     gated: bool,
@@ -85,6 +87,7 @@ pub struct Admission {
     /// Queues in which a concurrency key holds work of its tenant.
     key_holds: BTreeMap<(TenantNo, String), BTreeSet<QueueNo>>,
     wakes: BTreeSet<(Timestamp, Wake)>,
+    picked: Picked,
 }
 
 impl Admission {
@@ -204,13 +207,14 @@ impl Admission {
             return taken;
         }
         let mut held = None;
+        let picked = std::mem::take(&mut self.picked);
         self.with(queue, tenant, |sharer| {
             let Some((order, value)) = sharer.line.find(want.filter) else {
                 sharer.line.look_deeper(want.filter);
                 return;
             };
             let order = order.clone();
-            held = held_by(resident, now, tenant, value);
+            held = picked.held_by(resident, now, tenant, value);
             if let Some((by, _)) = &held {
                 let value = value.clone();
                 sharer.line.hold(by.clone(), &value);
@@ -232,11 +236,13 @@ impl Admission {
             sharer.spent = sharer.spent.saturating_add(UNIT / sharer.weight.max(1));
             taken = Taken::Item(item_of(queue, tenant, order, hint));
         });
+        self.picked = picked;
         if let Some((by, until)) = held {
             self.note_hold((queue, tenant), by, until);
         }
-        if let (Taken::Item(_), Some(lines)) = (&taken, self.queues.get_mut(&queue)) {
+        if let (Taken::Item(item), Some(lines)) = (&taken, self.queues.get_mut(&queue)) {
             lines.granting += 1;
+            self.picked.add(resident, now, item);
             // Virtual time of the queue: a line that comes back starts here and cannot claim the past.
             let spent = lines.tenants.get(&tenant).map_or(0, |s| s.spent);
             lines.spent = lines.spent.max(spent.saturating_sub(UNIT));
@@ -271,6 +277,7 @@ impl Admission {
         self.tenant_shut_until.clear();
         self.key_holds.clear();
         self.wakes.clear();
+        self.picked = Picked::default();
         for (queue, lines) in &mut self.queues {
             lines.shut_until = None;
             lines.priority_first = is_priority_first(resident, *queue);

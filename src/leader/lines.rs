@@ -82,7 +82,7 @@ impl Filter {
 /// What holds a class back while others may go.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HeldBy {
-    /// A paused kind.
+    /// The pause or the brake of a kind.
     Kind(Kind),
     /// The limits of a concurrency key.
     Key(String),

@@ -15,7 +15,7 @@ use punctual_calendar::Compiled;
 use punctual_model::command::Expect;
 use punctual_model::command::executions::{CancelExecution, DeleteExecution, ReplayExecution};
 use punctual_model::command::operations::{
-    BackfillOccurrence, ITEMS_MAX, OperationItem, StepOperation,
+    BackfillOccurrence, ITEMS_MAX, OperationItem, StepOperation, UpdateSchedule,
 };
 use punctual_model::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
 use punctual_model::execution::ExecutionState;
@@ -29,6 +29,8 @@ use punctual_state::replica::Replica;
 
 /// Pages of rows that are looked at to count what matches.
 const PAGES_COUNTED: usize = 5;
+/// Schedules that one step updates: each may take its open executions to another queue.
+const UPDATES_MAX: usize = 10;
 /// Names that a count shows.
 const SAMPLE: u64 = 10;
 /// How long an occurrence that is due may take to be decided before its schedule is paused or deleted all the same.
@@ -187,6 +189,9 @@ impl<'a> Search<'a> {
         let fits = match self.action {
             OperationAction::PauseSchedules => status.state == ScheduleState::Active,
             OperationAction::ResumeSchedules => matches!(status.state, ScheduleState::Paused(_)),
+            OperationAction::UpdateSchedules => {
+                !matches!(status.state, ScheduleState::Completed { .. })
+            }
             _ => true,
         };
         fits && self.made.is_none_or(|made| made.is_about(row.revision))
@@ -217,7 +222,7 @@ pub fn next_step(
         return making.backfill(replica, range);
     }
     let search = Search::new(replica, row.tenant, &row.spec, Some(row));
-    let page = search.page(&row.cursor, Size::of(batch(row)), || true)?;
+    let page = search.page(&row.cursor, Size::of(batch(row, now)), || true)?;
     let count = page.items.len();
     let mut items = Vec::with_capacity(count);
     for thing in &page.items {
@@ -235,10 +240,14 @@ pub fn next_step(
 }
 
 /// How many items the next step has: what the rate allows in a tenth of a second, and what there is room for.
-fn batch(row: &Operation) -> usize {
-    let by_rate = width::to_usize(row.spec.rate.div_ceil(10).into());
+fn batch(row: &Operation, now: Timestamp) -> usize {
+    let by_rate = width::to_usize(row.rate_at(now).div_ceil(10).into());
     let room = usize::try_from(row.room()).unwrap_or(usize::MAX);
-    by_rate.min(room).clamp(1, ITEMS_MAX)
+    let most = match row.spec.action {
+        OperationAction::UpdateSchedules => UPDATES_MAX,
+        _ => ITEMS_MAX,
+    };
+    by_rate.min(room).clamp(1, most)
 }
 
 /// What items are made with.
@@ -343,6 +352,9 @@ impl<'a> Making<'a> {
                 expect,
                 until: None,
             }),
+            OperationAction::UpdateSchedules => {
+                OperationItem::Update(UpdateSchedule { tenant, id, expect })
+            }
             _ => OperationItem::Delete(DeleteSchedule { tenant, id, expect }),
         })
     }
@@ -373,7 +385,11 @@ impl<'a> Making<'a> {
             Ok(cursor) => Timestamp::from_millis(i64::from_be_bytes(cursor)),
             Err(_) => range.from.minus(Millis(1)),
         };
-        let most = if runs_alone { 1 } else { batch(self.row) };
+        let most = if runs_alone {
+            1
+        } else {
+            batch(self.row, self.now)
+        };
         let mut times = times_of(&rule, range, after);
         let items = times.by_ref().take(most).map(|nominal_at| {
             OperationItem::Backfill(BackfillOccurrence {

@@ -1,8 +1,10 @@
 //! The leader as a black box over a fake log: what callers and workers see, and what goes through the log.
 
+mod brakes;
 mod claims;
 mod clocks;
 mod failover;
+mod fairness;
 mod firing;
 mod lines;
 mod operations;
@@ -67,6 +69,7 @@ fn submission(queue: &QueueId, due_at: Timestamp, template: JobTemplate) -> Enve
         traceparent: None,
         fingerprint: 7,
         replay_of: None,
+        after: None,
     };
     envelope(Command::Execution(ExecutionCommand::Submit(Box::new(
         submit,
@@ -188,4 +191,33 @@ fn total(leaders: &[Arc<Leader>], name: &str) -> f64 {
     let figures = leaders.iter().flat_map(|leader| leader.figures());
     let of_it = figures.filter(|f| f.metric.name == name);
     of_it.filter_map(|f| f.value.number()).sum()
+}
+
+/// Carries out commands, none of which is refused.
+async fn carry_out(leader: &Arc<Leader>, commands: impl IntoIterator<Item = Envelope>) {
+    let mut commands = commands.into_iter().peekable();
+    while commands.peek().is_some() {
+        let answers = leader.submit(commands.by_ref().take(1_000).collect()).await;
+        for answer in answers.expect("the leader answers") {
+            assert!(
+                !matches!(answer.outcome, Outcome::Refused(_)),
+                "{:?}",
+                answer.outcome
+            );
+        }
+    }
+}
+
+fn fail(granted: &Granted) -> ReportItem {
+    ReportItem {
+        action: ReportAction::Fail {
+            error: Vec::new(),
+            error_type: None,
+            retryable: true,
+            retry_in: None,
+            draw: 0,
+            truncated: false,
+        },
+        ..complete(granted)
+    }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::after::{Awaited, Verdict};
 use crate::due::DueKey;
 use crate::schedule::JobTemplate;
 use punctual_base::ids::{
@@ -158,9 +159,23 @@ pub struct Execution {
     pub buffered: bool,
     /// The operation that made it.
     pub operation: Option<OperationId>,
+    /// The executions that it runs after.
+    pub awaited: Option<Box<Awaited>>,
+    /// Those that were submitted to run after it; some may have stopped waiting.
+    pub dependents: Vec<ExecutionId>,
+    /// Failures that spent no attempt because a brake was engaged.
+    pub spared: u32,
 }
 
 impl Execution {
+    /// Whether the executions that it runs after let it run; without any they do.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        self.awaited
+            .as_deref()
+            .map_or(Verdict::Met, Awaited::verdict)
+    }
+
     /// Log time at which `timeouts.total` ends it; `None`: no such bound, or no lease has ended yet.
     #[must_use]
     pub fn total_deadline(&self) -> Option<Timestamp> {

@@ -16,6 +16,8 @@
 )]
 
 pub mod access;
+pub mod after;
+pub mod brake;
 pub mod cluster;
 pub mod command;
 pub mod due;

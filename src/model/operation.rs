@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::outcome::Refusal;
 use crate::history::Actor;
-use crate::policy::{Overlap, PauseInfo};
+use crate::policy::{Overlap, PauseInfo, RetryPolicy, Timeouts};
 pub use punctual_base::ids::OperationId;
-use punctual_base::ids::{Revision, ScheduleId, TenantNo};
+use punctual_base::ids::{QueueId, Revision, ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{CancelMode, ExecutionState, OperationAction};
 
@@ -61,6 +61,19 @@ pub struct BackfillRange {
     pub overlap: Option<Overlap>,
 }
 
+/// What an update gives each schedule; `None`: that stays. Nothing here moves an occurrence, so apply needs no plan for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduleChanges {
+    /// Created if it does not exist.
+    pub queue: Option<QueueId>,
+    /// 0–9.
+    pub priority: Option<u8>,
+    /// The whole policy.
+    pub retry: Option<RetryPolicy>,
+    /// All three.
+    pub timeouts: Option<Timeouts>,
+}
+
 /// What somebody wants done, to what, and how carefully.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperationSpec {
@@ -78,6 +91,10 @@ pub struct OperationSpec {
     pub mode: CancelMode,
     /// What a backfill runs.
     pub range: Option<BackfillRange>,
+    /// Time in which it comes up to `rate`, from its beginning and from each resume.
+    pub ramp: Millis,
+    /// What an update changes.
+    pub changes: Option<ScheduleChanges>,
 }
 
 /// Where an operation stands.
@@ -162,6 +179,8 @@ pub struct Operation {
     pub executions: Tally,
     /// What they were when somebody last let it go on.
     pub resumed_from: Tally,
+    /// Log time at which that was.
+    pub resumed_at: Option<Timestamp>,
 }
 
 impl Operation {
@@ -178,6 +197,16 @@ impl Operation {
     #[must_use]
     pub fn is_about(&self, revision: Revision) -> bool {
         revision < self.id.0
+    }
+
+    /// Things that it may deal with in a second at `now`: it grows evenly over the ramp, from one.
+    #[must_use]
+    pub fn rate_at(&self, now: Timestamp) -> u32 {
+        let OperationSpec { rate, ramp, .. } = self.spec;
+        let passed = now.since(self.resumed_at.unwrap_or(self.created_at));
+        let grown = passed.0.saturating_mul(rate.into()).checked_div(ramp.0);
+        let grown = grown.and_then(|grown| u32::try_from(grown).ok());
+        grown.map_or(rate, |grown| grown.min(rate)).max(1)
     }
 
     /// How many executions it may make now.
@@ -221,6 +250,8 @@ mod tests {
                 max_failed: 20,
                 mode: CancelMode::default(),
                 range: None,
+                ramp: Millis::ZERO,
+                changes: None,
             },
             by: Actor::Anonymous,
             reason: None,
@@ -236,6 +267,7 @@ mod tests {
             waits_for: None,
             executions,
             resumed_from: Tally::default(),
+            resumed_at: None,
         }
     }
 

@@ -50,6 +50,7 @@ stored! {
     21, 1: crate::queue::DeletedQueue;
     22, 1: crate::access::Token;
     23, 1: crate::operation::Operation;
+    26, 1: crate::brake::Brake;
     530, 1: crate::history::DeadGroup;
 }
 

@@ -6,6 +6,7 @@
 //!    deadline.
 //! 2. An open execution that is not leased has exactly one next event: a due entry, or a place in a
 //!    line. One that is buffered waits for the end of another, with its start deadline as due entry.
+//!    One that runs after others waits for their ends ([`dependencies`]).
 
 mod due;
 mod replay;
@@ -15,6 +16,7 @@ mod submit;
 use crate::apply::{Apply, Verdict};
 use crate::context::{Context, Counted};
 use crate::dead_groups;
+use crate::dependencies;
 use crate::operations;
 use crate::prefetch::Rows;
 use crate::quotas;
@@ -22,6 +24,7 @@ use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
+use punctual_model::after::{self, Awaited};
 use punctual_model::command::executions::DeleteExecution;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::due::DueKind;
@@ -59,6 +62,8 @@ pub(super) struct NewExecution {
     pub(super) replay_of: Option<ExecutionId>,
     /// It waits until the other open executions of its schedule have ended.
     pub(super) buffered: bool,
+    /// The executions that it runs after, as [`dependencies::look_up`] found them.
+    pub(super) awaited: Option<Box<Awaited>>,
 }
 
 /// Creates an execution and puts it where its time says: into its line, or into the due index.
@@ -78,6 +83,7 @@ pub(super) fn create(
     }
     let mut execution = assemble(context, new);
     store_apart(context, &mut execution)?;
+    dependencies::link(context, &execution)?;
     context.usage_mut(execution.tenant).open += 1;
     operations::note(context, execution.operation, |tally| tally.made += 1)?;
     place(context, &mut execution)?;
@@ -93,10 +99,12 @@ pub(super) fn create(
 /// Any [`Fault`].
 pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let (tenant, due_at) = (execution.tenant, execution.due_at);
-    let next = match execution.buffered {
-        true => execution.ready_deadline(),
-        false if due_at > context.now => Some(due_at),
-        false => return context.offer(execution, due_at),
+    let next = match execution.verdict() {
+        after::Verdict::Waits => None,
+        after::Verdict::Unmet => Some(context.now),
+        after::Verdict::Met if execution.buffered => execution.ready_deadline(),
+        after::Verdict::Met if due_at > context.now => Some(due_at),
+        after::Verdict::Met => return context.offer(execution, due_at),
     };
     let id = execution.id.as_str();
     execution.due_key = next.map(|at| context.arm(tenant, DueKind::Execution, id, at));
@@ -151,6 +159,9 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         revision: context.revision(),
         buffered: new.buffered,
         operation: context.operation,
+        awaited: new.awaited,
+        dependents: Vec::new(),
+        spared: 0,
     }
 }
 

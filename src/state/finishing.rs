@@ -8,14 +8,14 @@
 //!    line or due entry). One key more for each of: a stored body, a chosen id, a unique key; two
 //!    for one of a schedule (status and ledger), one for a dead letter (its group, and another one for
 //!    the first of a group), two more when the schedule completes, plans again
-//!    or pauses by it; three when a parked execution takes its slot; two for a notice.
+//!    or pauses by it; three when a parked execution takes its slot; two for a notice, and for each dependent.
 //! 3. The schedule learns of it in the same entry: open list, totals, recent outcomes, self-pause,
 //!    completion.
 
 use crate::context::{Context, Counted};
 use crate::firing::overlap;
 use crate::notices::{self, alarm};
-use crate::{dead_groups, history, operations, parking, schedules};
+use crate::{dead_groups, dependencies, history, operations, parking, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::ScheduleId;
 use punctual_model::command::outcome::Effect;
@@ -135,6 +135,7 @@ pub(super) fn conclude(
     let key = keys::final_execution(class, bucket, execution.tenant, &execution.id);
     context.put(Family::History, key, &done)?;
     let_go_of_keys(context, execution, place)?;
+    dependencies::tell(context, execution)?;
     Ok(Ended {
         done,
         place,

@@ -108,6 +108,7 @@ impl Apply for TriggerSchedule {
             fingerprint: 0,
             replay_of: None,
             buffered,
+            awaited: None,
         };
         let execution = match executions::create(context, new)? {
             Ok(execution) => execution,

@@ -6,10 +6,12 @@
 //! 1. A gate looks at memory and log time only.
 //! 2. A gate about something that the subject does not name is open.
 
+use crate::brakes;
 use crate::limits;
 use crate::resident::Resident;
 use punctual_base::ids::{Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
+use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::execution::Execution;
 use punctual_model::policy::{PauseInfo, RateLimit};
 
@@ -88,6 +90,12 @@ pub enum Gate {
     QueueLimit,
     /// Leases of the tenant.
     TenantLimit,
+    /// Failures in the queue.
+    QueueBrake,
+    /// Failures of the kind.
+    KindBrake,
+    /// Failures of the concurrency key.
+    KeyBrake,
     /// Grants of the queue per span.
     QueueRate,
     /// Grants of the tenant per span.
@@ -107,6 +115,9 @@ impl Gate {
         Self::KeyLimit,
         Self::QueueLimit,
         Self::TenantLimit,
+        Self::QueueBrake,
+        Self::KindBrake,
+        Self::KeyBrake,
         Self::QueueRate,
         Self::TenantRate,
         Self::KeyRate,
@@ -116,6 +127,7 @@ impl Gate {
         Self::ClusterPause,
         Self::QueuePause,
         Self::QueueLimit,
+        Self::QueueBrake,
         Self::QueueRate,
     ];
     /// Those that a tenant meets in a queue, beside [`Gate::OF_QUEUE`].
@@ -126,14 +138,24 @@ impl Gate {
         Self::TenantRate,
     ];
     /// Those that only some work of a line meets.
-    pub const OF_ITEM: &'static [Self] = &[Self::KindPause, Self::KeyLimit, Self::KeyRate];
+    pub const OF_ITEM: &'static [Self] = &[
+        Self::KindPause,
+        Self::KeyLimit,
+        Self::KindBrake,
+        Self::KeyBrake,
+        Self::KeyRate,
+    ];
     /// Those that hold something back whatever its concurrency key and tenant have free.
     pub const OF_PLACE: &'static [Self] = &[
         Self::QueuePause,
         Self::KindPause,
         Self::QueueAccess,
         Self::QueueLimit,
+        Self::QueueBrake,
+        Self::KindBrake,
     ];
+    /// Those that failures shut.
+    pub const BRAKES: &'static [Self] = &[Self::QueueBrake, Self::KindBrake, Self::KeyBrake];
 
     /// Its name in answers.
     #[must_use]
@@ -147,6 +169,9 @@ impl Gate {
             Self::KeyLimit => "key_limit",
             Self::QueueLimit => "queue_limit",
             Self::TenantLimit => "tenant_limit",
+            Self::QueueBrake => "queue_brake",
+            Self::KindBrake => "kind_brake",
+            Self::KeyBrake => "key_brake",
             Self::QueueRate => "queue_rate",
             Self::TenantRate => "tenant_rate",
             Self::KeyRate => "key_rate",
@@ -157,6 +182,22 @@ impl Gate {
     #[must_use]
     pub const fn is_rate(self) -> bool {
         matches!(self, Self::QueueRate | Self::TenantRate | Self::KeyRate)
+    }
+
+    /// The brake that `subject` meets here, released or not.
+    #[must_use]
+    pub fn brake<'a>(self, state: &'a Resident, subject: Subject<'_>) -> Option<&'a Brake> {
+        let scope = match self {
+            _ if state.brakes.is_empty() => return None,
+            Self::QueueBrake => BrakeScope::Queue(state.queues.get(&subject.queue?)?.id.clone()),
+            Self::KindBrake => BrakeScope::Kind(subject.kind?.clone()),
+            Self::KeyBrake => BrakeScope::Key {
+                key: subject.key?.to_owned(),
+                tenant: state.tenants.get(&subject.tenant?)?.id.clone(),
+            },
+            _ => return None,
+        };
+        state.brakes.get(&scope)
     }
 
     /// How it holds `subject` back at log time `now`, while `under_way` other grants that it counts are not applied yet;
@@ -199,6 +240,10 @@ impl Gate {
                 let limit = tenant()?.spec.max_leased?;
                 let used = state.usage.get(&subject.tenant?).map_or(0, |u| u.leased);
                 full(limit, used, under_way)
+            }
+            Self::QueueBrake | Self::KindBrake | Self::KeyBrake => {
+                let taken = brakes::take(self.brake(state, subject)?, 0, under_way, now)?;
+                taken.err().map(Hold::Until)
             }
             Self::QueueRate => {
                 let row = queue()?;

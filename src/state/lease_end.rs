@@ -9,6 +9,7 @@
 //!    (history, due index or line). What a concurrency key with parked work, a schedule, a chosen
 //!    id, a unique key or a stored body add is said in [`crate::finishing`].
 
+use crate::brakes;
 use crate::context::{Context, Counted};
 use crate::finishing::{self, Final};
 use crate::operations;
@@ -16,7 +17,7 @@ use crate::parking;
 use crate::retrying::{self, Next, Wish};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::Effect;
 use punctual_model::due::DueKind;
 use punctual_model::execution::{
@@ -96,25 +97,14 @@ pub(super) fn end(
     end: End,
 ) -> Result<After, Fault> {
     let tenant = execution.tenant;
+    let is_spared = brakes::note(context, &execution, &end)?;
     let place = (execution.id.clone(), tenant);
     let Some(lease) = context.state.remove_lease(&place) else {
         return Err(Fault::invariant(format!("{} has no lease", execution.id)));
     };
     context.delete(Family::Live, keys::lease(tenant, &lease.execution));
     context.count(lease.queue, tenant, Counted::Leased, -1)?;
-    let was_tried = execution.attempts_started > 0;
-    retrying::settle(&mut execution, &lease, end.outcome);
-    if !was_tried && execution.attempts_started > 0 {
-        operations::note(context, execution.operation, |tally| {
-            let is_good = matches!(
-                end.outcome,
-                AttemptOutcome::Succeeded | AttemptOutcome::Cancelled
-            );
-            tally.tried += 1;
-            tally.failed += u64::from(!is_good);
-        })?;
-    }
-    let next = retrying::next(&execution, end.outcome, end.wish, context.now);
+    let next = settle(context, &mut execution, &lease, &end, is_spared)?;
     let is_cut = end.truncated || end.error.len() > NOTE_MAX;
     // A field of level 2, see `punctual_base::record`.
     let is_marked = is_cut && context.state.cluster.level() >= 2;
@@ -159,6 +149,42 @@ pub(super) fn end(
         parking::fill_slot(context, tenant, name)?;
     }
     Ok(after)
+}
+
+/// Counts the lease into its execution and its operation, and answers what follows.
+fn settle(
+    context: &mut Context<'_>,
+    execution: &mut Execution,
+    lease: &Lease,
+    end: &End,
+    is_spared: bool,
+) -> Result<Next, Fault> {
+    let spent = execution.attempts_started;
+    retrying::settle(execution, lease, end.outcome);
+    if is_spared {
+        execution.attempts_started = spent;
+        execution.spared = execution.spared.saturating_add(1);
+    }
+    if spent == 0 && execution.attempts_started > 0 {
+        operations::note(context, execution.operation, |tally| {
+            let is_good = matches!(
+                end.outcome,
+                AttemptOutcome::Succeeded | AttemptOutcome::Cancelled
+            );
+            tally.tried += 1;
+            tally.failed += u64::from(!is_good);
+        })?;
+    }
+    Ok(
+        match retrying::next(execution, end.outcome, end.wish, context.now) {
+            // Without a delay it would keep its place at the head of the line, and be every probe.
+            Next::Ready if is_spared => Next::Later {
+                state: ExecutionState::BackingOff,
+                delay: Millis(1),
+            },
+            next => next,
+        },
+    )
 }
 
 /// Appends the attempt, without an error that is too long.

@@ -17,6 +17,7 @@
 
 pub mod apply;
 pub mod backup;
+pub mod brakes;
 pub mod context;
 pub mod gates;
 pub mod held;
@@ -33,6 +34,7 @@ mod admin;
 mod cancel;
 mod checks;
 mod dead_groups;
+mod dependencies;
 mod executions;
 mod expiry;
 mod finishing;

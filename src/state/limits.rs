@@ -7,6 +7,7 @@
 //!    beside them.
 //! 3. Rates are decided on log time alone, with one u64 of nanoseconds a limit.
 
+use crate::brakes;
 use crate::context::Context;
 use crate::gates::{self, Gate, Subject};
 use punctual_base::time::{Millis, Timestamp};
@@ -53,6 +54,7 @@ pub(super) const fn refusal(gate: Gate) -> GrantRefusal {
             GrantRefusal::Paused
         }
         Gate::QueueAccess => GrantRefusal::NotAllowed,
+        Gate::QueueBrake | Gate::KindBrake | Gate::KeyBrake => GrantRefusal::Braked,
         Gate::KeyLimit | Gate::KeyRate => GrantRefusal::KeyFull,
         Gate::QueueLimit | Gate::QueueRate => GrantRefusal::QueueFull,
         Gate::TenantLimit | Gate::TenantRate => GrantRefusal::TenantFull,
@@ -97,6 +99,7 @@ fn admit_rates(context: &Context<'_>, execution: &Execution) -> Result<Spending,
 
 /// Spends what [`admit`] found.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: Spending) {
+    brakes::spend(context, execution);
     if let Some(tat_ns) = spending.queue
         && let Some(row) = context.queue_mut(execution.queue)
     {

@@ -1,4 +1,4 @@
-//! Notices: executions that tell of other executions, or of a schedule.
+//! Notices: executions that tell of other executions, of a schedule, or of a brake.
 //!
 //! Callers: whatever ends an execution, skips an occurrence or pauses a schedule; [`alarm`] tells of a schedule that has not
 //! succeeded for too long. Invariants:
@@ -18,6 +18,7 @@ use crate::executions::{self, NewExecution};
 pub(crate) use event::{News, Subject, payload};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
+use punctual_model::brake::Brake;
 use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
 use punctual_model::notice::{NoticeEvent, Notify, Told};
 use punctual_model::policy::{RetryPolicy, Timeouts};
@@ -109,6 +110,33 @@ pub(crate) fn of_schedule(
     )
 }
 
+/// Tells that a brake has just engaged, or was released.
+///
+/// # Errors
+/// Any [`Fault`].
+pub(crate) fn of_brake(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    brake: &mut Brake,
+) -> Result<(), Fault> {
+    let (failed, of) = (brake.failures.count_ones(), brake.spec.window);
+    let (event, news) = match brake.slowed {
+        Some(_) => (NoticeEvent::BrakeEngaged, News::Engaged { failed, of }),
+        None => (NoticeEvent::BrakeReleased, News::Released),
+    };
+    let notify = brake.spec.notify.as_ref();
+    let Some(notify) = notify.filter(|notify| notify.on.contains(&event)) else {
+        return Ok(());
+    };
+    let subject = Subject::Brake(tenant, &brake.scope);
+    tell(
+        context,
+        notify,
+        (event, subject, &news),
+        Some(&mut brake.told),
+    )
+}
+
 fn tell(
     context: &mut Context<'_>,
     notify: &Notify,
@@ -154,6 +182,7 @@ fn tell(
         fingerprint: 0,
         replay_of: None,
         buffered: false,
+        awaited: None,
     };
     match executions::create(context, new)? {
         Ok(_) => Ok(()),

@@ -56,6 +56,7 @@ impl Apply for CreateOperation {
             waits_for: None,
             executions: Tally::default(),
             resumed_from: Tally::default(),
+            resumed_at: None,
         });
         audit(context, "operation.create", tenant, id)?;
         Ok(Ok(written(Written::Created, id)))
@@ -135,6 +136,7 @@ impl Apply for SteerOperation {
         if self.to == Steer::Resume {
             // Whoever resumes it has mended the cause: what failed before counts no more.
             row.resumed_from = row.executions;
+            row.resumed_at = Some(context.now);
         }
         row.state = state;
         let (tenant, id) = (row.tenant, row.id);
@@ -226,6 +228,7 @@ fn body(item: &OperationItem) -> &dyn Apply {
         OperationItem::Resume(body) => body,
         OperationItem::Delete(body) => body,
         OperationItem::Backfill(body) => body,
+        OperationItem::Update(body) => body,
     }
 }
 

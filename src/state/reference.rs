@@ -7,6 +7,8 @@
 
 mod admin;
 mod attempts;
+mod brakes;
+mod dependencies;
 mod ends;
 mod executions;
 mod firing;
@@ -28,6 +30,7 @@ use std::collections::BTreeMap;
 use punctual_base::ids::{ExecutionId, OperationId, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
+use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::AdminCommand;
 use punctual_model::command::executions::ExecutionCommand;
@@ -122,6 +125,7 @@ struct Model {
     deleted_queues: BTreeMap<u32, DeletedQueue>,
     tokens: BTreeMap<String, Token>,
     limits: Named<Limits>,
+    brakes: BTreeMap<BrakeScope, Brake>,
     schedules: Named<Planned>,
     open: Named<Open>,
     chosen: Named<Chosen>,
@@ -164,6 +168,7 @@ impl Model {
             deleted_queues: BTreeMap::new(),
             tokens: BTreeMap::new(),
             limits: Named::new(),
+            brakes: BTreeMap::new(),
             schedules: Named::new(),
             open: Named::new(),
             chosen: Named::new(),
@@ -278,6 +283,10 @@ impl Model {
     fn scope(&self, command: &Command) -> u32 {
         let name = match command {
             Command::Admin(AdminCommand::PutKey(c)) => &c.tenant,
+            Command::Admin(AdminCommand::PutBrake(c)) => match &c.scope {
+                BrakeScope::Key { tenant, .. } => tenant,
+                _ => return 0,
+            },
             Command::Schedule(ScheduleCommand::Put(c)) => &c.tenant,
             Command::Schedule(ScheduleCommand::Delete(c)) => &c.tenant,
             Command::Schedule(ScheduleCommand::Pause(c)) => &c.tenant,

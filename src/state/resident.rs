@@ -20,6 +20,7 @@ use punctual_base::ids::{
 };
 use punctual_base::time::Timestamp;
 use punctual_model::access::{SecretHash, Token};
+use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::{AppliedRow, ClusterState, Position};
 use punctual_model::lease::Lease;
 use punctual_model::operation::{Operation, OperationId};
@@ -66,6 +67,8 @@ pub struct Resident {
     pub tokens: BTreeMap<TokenId, Token>,
     /// Operations, under way and ended, in order of creation.
     pub operations: BTreeMap<OperationId, Operation>,
+    /// Brakes, released ones too.
+    pub brakes: BTreeMap<BrakeScope, Brake>,
     /// Derived: tokens by the beginning of the hash of each of their secrets.
     pub token_marks: BTreeMap<u64, TokenId>,
     /// Counts by line.
@@ -119,6 +122,10 @@ impl Resident {
         })?;
         each(view, Family::Meta, keys::OPERATION, |_, row: Operation| {
             state.operations.insert(row.id, row);
+            Ok(())
+        })?;
+        each(view, Family::Meta, keys::BRAKE, |_, row: Brake| {
+            state.brakes.insert(row.scope.clone(), row);
             Ok(())
         })?;
         each(view, Family::Meta, keys::USAGE, |key, row: TenantUsage| {

@@ -161,9 +161,10 @@ pub(super) fn next(
     if is_loss(outcome) && execution.lease_losses_in_row >= retry.max_lease_losses {
         return dead(FinalReason::Poison);
     }
+    let failures = execution.attempts_started.saturating_add(execution.spared);
     let delay = match wish.retry_in {
         Some(wanted) => wanted.min(retry.max_backoff),
-        None => retry.jittered_backoff(execution.attempts_started, wish.draw),
+        None => retry.jittered_backoff(failures, wish.draw),
     };
     let elapsed_max = retry.max_elapsed.zip(execution.started_at);
     if elapsed_max.is_some_and(|(max, from)| now.plus(delay) > from.plus(max)) {

@@ -398,6 +398,7 @@ pub(crate) fn submission(due_at: Timestamp) -> SubmitExecution {
         traceparent: None,
         fingerprint: 7,
         replay_of: None,
+        after: None,
     }
 }
 

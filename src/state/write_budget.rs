@@ -11,6 +11,7 @@ use crate::testkit::{
 };
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::Millis;
+use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{
     CancelMode, DeleteExecution, ExecutionCommand, OnConflict, ReplayExecution,
     RescheduleExecution, SubmitExecution, UniqueKey,
@@ -43,6 +44,24 @@ fn documented() -> BTreeMap<String, usize> {
         Some((name.to_owned(), keys.parse().ok()?))
     });
     rows.collect()
+}
+
+fn dependencies(measured: &mut Measured) {
+    let mut world = World::new();
+    let first = world.plain();
+    let after = Some(After {
+        executions: vec![first.clone()],
+        run_if: RunIf::Succeeded,
+        otherwise: Otherwise::Cancel,
+    });
+    world.submit(SubmitExecution {
+        after,
+        ..submission(START)
+    });
+    measured.note("submit, after one other", &world);
+    let lease = world.grant("w", &first).lease;
+    world.report("w", &lease, complete());
+    measured.note("complete, a dependent starts", &world);
 }
 
 fn submissions(measured: &mut Measured) {
@@ -333,6 +352,7 @@ fn every_command_writes_what_storage_md_says() {
     firing(&mut measured);
     overlaps(&mut measured);
     notices(&mut measured);
+    dependencies(&mut measured);
     let measured: BTreeMap<String, usize> = measured
         .0
         .into_iter()

@@ -6,6 +6,7 @@
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::brake::BrakeScope;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::SkipReason;
 
@@ -28,6 +29,8 @@ pub const DELETED_QUEUE: u8 = b'q';
 pub const TOKEN: u8 = b'a';
 /// First byte of an operation in `meta`.
 pub const OPERATION: u8 = b'o';
+/// First byte of a brake in `meta`.
+pub const BRAKE: u8 = b'b';
 /// First byte of a line's counts in `meta`.
 pub const COUNTS: u8 = b'c';
 /// First byte of a concurrency key's state in `meta`.
@@ -111,6 +114,13 @@ pub fn deleted_queue(no: QueueNo) -> Vec<u8> {
 #[must_use]
 pub fn token(id: &TokenId) -> Vec<u8> {
     [&[TOKEN], id.as_str().as_bytes()].concat()
+}
+
+/// `meta`: a brake.
+#[must_use]
+pub fn brake(scope: &BrakeScope) -> Vec<u8> {
+    let (noun, name) = (scope.noun(), scope.name());
+    [&[BRAKE], noun.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
 /// `meta`: an operation.
@@ -433,20 +443,4 @@ pub fn audit(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_line_is_ordered_by_priority_then_time_then_id() {
-        let t = Timestamp::from_millis(1_000);
-        let id = |s: &str| ExecutionId::new(s).expect("a good name");
-        let key = |p, at, s: &str| ready(QueueNo(1), TenantNo(1), p, at, &id(s));
-        assert!(key(9, t, "b") < key(5, t, "a"));
-        assert!(key(5, t, "b") < key(5, t.plus(Millis(1)), "a"));
-        assert!(key(5, t, "a") < key(5, t, "b"));
-        assert_eq!(
-            decode_line_order(&line_order(7, t, &id("x1"))),
-            Some((7, t, id("x1")))
-        );
-    }
-}
+mod tests;

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{
     AttemptOutcome, CancelMode, Cause, ExecutionState, FinalReason, HttpCall, Instant, ItemStatus,
-    Json, Notify, OnConflict, PastPolicy, RetryPolicy, Span, Timeouts, View,
+    Json, Notify, OnConflict, Otherwise, PastPolicy, RetryPolicy, RunIf, Span, Timeouts, View,
 };
 
 /// A key that only one open execution of the tenant may hold.
@@ -72,9 +72,15 @@ pub struct SubmitExecution {
     /// What is told of its end, and to whom.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify: Option<Notify>,
-    /// Executions that must succeed first; must be empty or left out.
+    /// Ids of executions of the tenant that must end first. They must exist, or stand earlier in the same batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Vec<String>>,
+    /// How they must end: all `succeeded` (if left out), one at least `failed`, or all `ended` in any way.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run_if: Option<RunIf>,
+    /// What becomes of it if they end differently: `cancel` (if left out) or `dead_letter`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub otherwise: Option<Otherwise>,
     /// `basic`: the payload was left out of what this was made from, so it is refused; read that with `?view=full`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view: Option<View>,
@@ -147,8 +153,12 @@ pub struct Execution {
     /// What is told of its end, and to whom; left out: nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify: Option<Notify>,
-    /// Executions that must succeed first.
+    /// Executions that must end first.
     pub after: Vec<String>,
+    /// How they must end; `null`: there are none.
+    pub run_if: Option<RunIf>,
+    /// What becomes of it if they end differently.
+    pub otherwise: Option<Otherwise>,
     /// W3C trace context of its creator.
     pub traceparent: Option<String>,
     /// Where it stands; the last four states are final.
@@ -177,6 +187,8 @@ pub struct Execution {
     pub lease_losses: u32,
     /// Leases given back or not delivered; they spend no attempt.
     pub releases: u32,
+    /// Failures that spent no attempt because a brake was engaged.
+    pub spared: u32,
     /// Last progress that a worker reported, at most 16 KiB.
     pub progress: Json,
     /// What the worker returned, at most 64 KiB.
@@ -284,7 +296,8 @@ pub struct CancelResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Replay {
-    /// Run it once more although it was replayed; else the replay that there is answers.
+    /// Run it once more although it was replayed; else the replay that there is answers. One that ended as
+    /// `dependency_unmet` then waits for nothing.
     pub force: Option<bool>,
     /// Why, in words for people; at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -39,6 +39,7 @@
 )]
 
 mod audit;
+mod brake;
 mod cluster;
 mod dead_letters;
 mod execution;
@@ -62,6 +63,7 @@ mod token;
 mod worker;
 
 pub use audit::AuditRecord;
+pub use brake::{Brake, BrakeStatus};
 pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
     LeaderClock, Member, TransferLeadership, Transferred,
@@ -82,7 +84,7 @@ pub use lease::{
 pub use notify::Notify;
 pub use operation::{
     Backfill, CreateOperation, Operation, OperationExecutions, OperationFilter, OperationObstacle,
-    OperationState, SteerOperation,
+    OperationState, ScheduleChanges, SteerOperation,
 };
 pub use page::{ItemStatus, Page, View};
 pub use policy::{
@@ -110,7 +112,7 @@ pub use token::{CreateToken, NewToken, RotateToken, Token};
 pub use worker::{SignedOff, Worker};
 
 pub use punctual_base::vocabulary::{
-    AttemptOutcome, CancelMode, Cause, DayMatch, Dialect, DstGap, DstOverlap, ExecutionState,
-    FinalReason, LostReason, Misfire, OnConflict, OperationAction, PastPolicy, QueueOrder, Role,
-    SkipReason,
+    AttemptOutcome, BrakeMode, BrakeState, CancelMode, Cause, DayMatch, Dialect, DstGap,
+    DstOverlap, ExecutionState, FinalReason, LostReason, Misfire, OnConflict, OperationAction,
+    Otherwise, PastPolicy, QueueOrder, Role, RunIf, SkipReason,
 };

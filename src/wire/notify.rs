@@ -10,7 +10,7 @@ use crate::{HttpCall, Span};
 #[serde(default)]
 pub struct Notify {
     /// `dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-    /// `not_succeeded_within:2h` with any duration.
+    /// `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<Vec<String>>,
     /// Queue of the notices.

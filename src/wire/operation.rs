@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{CancelMode, ExecutionState, Instant, OperationAction, Overlap, Paused};
+use crate::{
+    CancelMode, ExecutionState, Instant, OperationAction, Overlap, Paused, RetryPolicy, Span,
+    Timeouts,
+};
 
 /// Which work of the tenant is meant, by the same words as in lists. What is left out does not count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -38,8 +41,26 @@ pub struct OperationFilter {
     pub operation: Option<String>,
 }
 
+/// Settings that each schedule gets. What is left out stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ScheduleChanges {
+    /// Its queue; open executions that no worker has move with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
+    /// 0 to 9; 9 goes first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
+    /// Replaces the whole policy: what is left out of it becomes the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry: Option<RetryPolicy>,
+    /// Replaces all time-outs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeouts: Option<Timeouts>,
+}
+
 /// Body that begins an operation. Only `action` is required.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CreateOperation {
     /// What is done. A `backfill` has a call of its own, `…/schedules/{schedule}:backfill`.
     pub action: OperationAction,
@@ -54,6 +75,9 @@ pub struct CreateOperation {
     /// Most things dealt with in a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
+    /// Time in which it comes up to `rate`, from its beginning and from each resume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ramp: Option<Span>,
     /// Executions that `replay` makes first. It goes on when each of them has been tried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<u32>,
@@ -63,6 +87,9 @@ pub struct CreateOperation {
     /// How `cancel` ends running executions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<CancelMode>,
+    /// What `update_schedules` changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub set: Option<ScheduleChanges>,
 }
 
 /// Body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`, whether they ran or not.
@@ -81,6 +108,9 @@ pub struct Backfill {
     /// Most executions created in a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
+    /// Time in which it comes up to `rate`, from its beginning and from each resume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ramp: Option<Span>,
     /// Executions that are made first. It goes on when each of them has been tried.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<u32>,
@@ -136,7 +166,7 @@ pub struct OperationExecutions {
 }
 
 /// A piece of bulk work, with its progress.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Operation {
     /// Its name; `null` in a dry run.
     pub operation: Option<String>,
@@ -152,6 +182,10 @@ pub struct Operation {
     pub to: Option<Instant>,
     /// Most things dealt with in a second.
     pub rate: u32,
+    /// Time in which it comes up to that; `null`: at once.
+    pub ramp: Option<Span>,
+    /// What an update changes.
+    pub set: Option<ScheduleChanges>,
     /// Executions that it makes first.
     pub canary: u32,
     /// Share of failures above which it pauses itself, in percent.

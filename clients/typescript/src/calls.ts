@@ -105,6 +105,8 @@ export interface Backfill {
   max_failed?: number | null;
   /** Instead of the schedule's overlap policy. With `allow` they run side by side, with any other one after the other. */
   overlap?: Overlap | null;
+  /** From 0s to 1d. */
+  ramp?: Span | null;
   /** Most executions created in a second. */
   rate?: number | null;
   /** Why, in words for people; at most 1 KiB. */
@@ -128,6 +130,46 @@ export interface Backlog {
   ready: number;
   /** Executions that are due later. */
   waiting: number;
+}
+
+/** A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits. */
+export interface Brake {
+  /** It engages when more of the latest attempts than this have failed, in percent. */
+  max_failed?: number | null;
+  /** `automatic`: by outcomes; `manual`: engaged until the mode is changed; `off`: there is none. */
+  mode?: BrakeMode | null;
+  /** Who is told of `brake_engaged` and `brake_released`. */
+  notify?: Notify | null;
+  /** From 1s to 1h. */
+  probe_every?: Span | null;
+  /** From 0s to 1d. */
+  ramp?: Span | null;
+  /** Set by the server; ignored in requests. */
+  status?: BrakeStatus | null;
+  /** How many of the latest attempts count. */
+  window?: number | null;
+}
+
+/** Who engages and releases a brake. */
+export type BrakeMode = "automatic" | "manual" | "off";
+
+/** How much a brake lets through. */
+export type BrakeState = "released" | "engaged" | "opening";
+
+/** Where a brake stands. */
+export interface BrakeStatus {
+  /** Failures among the latest attempts; counted anew when it begins to open. */
+  failed: number;
+  /** Which one; of a key `tenant/key`. */
+  name: string;
+  /** Leases that it allows now; `null`: all. */
+  rate: Rate | null;
+  /** What it watches: `queue`, `kind` or `key`. */
+  scope: string;
+  /** When it last engaged; `null`: it is released. */
+  since: Instant | null;
+  /** How much it lets through. */
+  state: BrakeState;
 }
 
 /** Which occurrence is skipped when the buffer is full. */
@@ -171,7 +213,15 @@ export type Cancelled = "cancelled" | "requested" | "already_final";
 export type CatchUp = "none" | "latest" | "all";
 
 /** Why an execution exists. */
-export type Cause = "due" | "catch_up" | "backfill" | "triggered" | "submitted" | "replay" | "notification";
+export type Cause =
+  | "due"
+  | "catch_up"
+  | "backfill"
+  | "triggered"
+  | "submitted"
+  | "replay"
+  | "notification"
+  | "dependency";
 
 /** A wish for work. Only `worker_id` is required (and `queues`, where the path names none). */
 export interface Claim {
@@ -321,10 +371,14 @@ export interface CreateOperation {
   max_failed?: number | null;
   /** How `cancel` ends running executions. */
   mode?: CancelMode | null;
+  /** From 0s to 1d. */
+  ramp?: Span | null;
   /** Most things dealt with in a second. */
   rate?: number | null;
   /** Why, in words for people; at most 1 KiB. */
   reason?: string | null;
+  /** What `update_schedules` changes. */
+  set?: ScheduleChanges | null;
   /** Tenant whose work is meant. */
   tenant?: string | null;
 }
@@ -418,7 +472,7 @@ export type DstOverlap = "first" | "second" | "both";
 
 /** One unit of work to finish. */
 export interface Execution {
-  /** Executions that must succeed first. */
+  /** Executions that must end first. */
   after: string[];
   /** The first attempt and the latest others, oldest first; the last one may be under way. */
   attempts: Attempt[];
@@ -462,6 +516,8 @@ export interface Execution {
   notify?: Notify | null;
   /** The operation that made it. */
   operation: string | null;
+  /** What becomes of it if they end differently. */
+  otherwise: Otherwise | null;
   /** Given to the worker; left out in the basic view. */
   payload?: Json;
   /** 0 to 9; 9 goes first. */
@@ -484,8 +540,12 @@ export interface Execution {
   retry: RetryPolicy;
   /** Its ETag: changes when a person changes it. Opaque. */
   revision: string;
+  /** How they must end; `null`: there are none. */
+  run_if: RunIf | null;
   /** Name of its schedule; `null`: submitted directly. */
   schedule_id: string | null;
+  /** Failures that spent no attempt because a brake was engaged. */
+  spared: number;
   /** When it was leased for the first time. */
   started_at: Instant | null;
   /** Where it stands; the last four states are final. */
@@ -528,9 +588,9 @@ export interface ExplainedGate {
   /** Why something waits here, in one sentence; `null`: nothing does. */
   detail: string | null;
   /**
-   * Its name: `due`, `backoff`, `overlap`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`,
-   * `queue_access`, `key_limit`, `queue_limit`, `tenant_limit`, `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of
-   * schedules also `schedule_pause`, `completed`, `quota`. The list grows.
+   * Its name: `due`, `backoff`, `overlap`, `after`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`,
+   * `queue_access`, `key_limit`, `queue_limit`, `tenant_limit`, `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`,
+   * `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`, `completed`, `quota`. The list grows.
    */
   gate: string;
   /** The limit that is reached. */
@@ -622,7 +682,8 @@ export type FinalReason =
   | "poison"
   | "start_timeout"
   | "total_timeout"
-  | "removed";
+  | "removed"
+  | "dependency_unmet";
 
 /** One definition of a schedule, present or earlier. */
 export interface Generation {
@@ -897,7 +958,7 @@ export interface Notify {
   kind?: string | null;
   /**
    * `dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-   * `not_succeeded_within:2h` with any duration.
+   * `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`.
    */
   on?: string[] | null;
   /** Queue of the notices. */
@@ -997,6 +1058,8 @@ export interface Operation {
   operation: string | null;
   /** Who paused it, when and why; by `operation`: it paused itself. */
   paused: Paused | null;
+  /** Time in which it comes up to that; `null`: at once. */
+  ramp: Span | null;
   /** Most things dealt with in a second. */
   rate: number;
   /** Why. */
@@ -1007,6 +1070,8 @@ export interface Operation {
   refused: number;
   /** In a dry run, the first things that match. */
   sample: string[];
+  /** What an update changes. */
+  set: ScheduleChanges | null;
   /** Where it stands. */
   state: OperationState;
   /** Tenant whose work it is about. */
@@ -1025,7 +1090,8 @@ export type OperationAction =
   | "pause_schedules"
   | "resume_schedules"
   | "delete_schedules"
-  | "backfill";
+  | "backfill"
+  | "update_schedules";
 
 /** What became of the executions that an operation made. */
 export interface OperationExecutions {
@@ -1071,6 +1137,9 @@ export interface OperationObstacle {
 
 /** Where an operation stands. */
 export type OperationState = "running" | "paused" | "done" | "aborted";
+
+/** What becomes of an execution whose `run_if` cannot hold any more. */
+export type Otherwise = "cancel" | "dead_letter";
 
 /** What to do when an occurrence arrives while an execution of its schedule is open. */
 export type Overlap = "allow" | "skip" | "buffer_one" | "buffer" | "cancel_running";
@@ -1331,7 +1400,10 @@ export interface RenewLeases {
 
 /** Body of `:replay`; may be left out. */
 export interface Replay {
-  /** Run it once more although it was replayed; else the replay that there is answers. */
+  /**
+   * Run it once more although it was replayed; else the replay that there is answers. One that ended as
+   * `dependency_unmet` then waits for nothing.
+   */
   force?: boolean | null;
   /** Why, in words for people; at most 1 KiB. */
   reason?: string | null;
@@ -1570,6 +1642,9 @@ export interface Rule {
   time_zone?: string | null;
 }
 
+/** How the executions in `after` must end. */
+export type RunIf = "succeeded" | "failed" | "ended";
+
 /**
  * A rule that produces executions. In a request only `rule` is required; what the server sets (`status`, `incarnation`,
  * `generation`) is ignored there, and `revision` is checked if present.
@@ -1637,6 +1712,18 @@ export interface ScheduleBatch {
 export interface ScheduleBatchResult {
   /** One for each schedule, in request order. */
   items: ScheduleResult[];
+}
+
+/** Settings that each schedule gets. What is left out stays as it is. */
+export interface ScheduleChanges {
+  /** 0 to 9; 9 goes first. */
+  priority?: number | null;
+  /** Its queue; open executions that no worker has move with it. */
+  queue?: string | null;
+  /** Replaces the whole policy: what is left out of it becomes the default. */
+  retry?: RetryPolicy | null;
+  /** Replaces all time-outs. */
+  timeouts?: Timeouts | null;
 }
 
 /** A merge patch of `Schedule`: what is left out stays as it is. */
@@ -1777,7 +1864,7 @@ export interface SubmitBatchResult {
 
 /** Work submitted directly. Only `kind` or `http` is required. */
 export interface SubmitExecution {
-  /** Executions that must succeed first; must be empty or left out. */
+  /** Ids of executions of the tenant that must end first. They must exist, or stand earlier in the same batch. */
   after?: string[] | null;
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key?: string | null;
@@ -1795,6 +1882,8 @@ export interface SubmitExecution {
   labels?: Record<string, string> | null;
   /** What is told of its end, and to whom. */
   notify?: Notify | null;
+  /** What becomes of it if they end differently: `cancel` (if left out) or `dead_letter`. */
+  otherwise?: Otherwise | null;
   /** What to do with a `due_at` in the past. */
   past?: PastPolicy | null;
   /** Given to the worker; at most 256 KiB. */
@@ -1807,6 +1896,8 @@ export interface SubmitExecution {
   requires?: Record<string, string> | null;
   /** How often and when a failed attempt is tried again. */
   retry?: RetryPolicy | null;
+  /** How they must end: all `succeeded` (if left out), one at least `failed`, or all `ended` in any way. */
+  run_if?: RunIf | null;
   /** How long it may take. */
   timeouts?: Timeouts | null;
   /** At most one open with the same key. */
@@ -2083,6 +2174,18 @@ export abstract class Calls {
     return this.call("GET", "/v1/audit", { query: options });
   }
 
+  /** Lists the brakes that are not off. */
+  listBrakes(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<Brake>> {
+    return this.call("GET", "/v1/brakes", { query: options });
+  }
+
   /** The cluster as the answering node sees it. */
   getCluster(
     options: {
@@ -2162,6 +2265,35 @@ export abstract class Calls {
     } = {},
   ): Promise<Page<KindPause>> {
     return this.call("GET", "/v1/kinds", { query: options });
+  }
+
+  /** Reads its brake; without one the mode is `off`. */
+  getKindBrake(
+    kind: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Brake> {
+    return this.call("GET", `/v1/kinds/${part(kind)}/brake`, { query: options });
+  }
+
+  /** Sets its brake; mode `off` removes it. */
+  putKindBrake(
+    kind: string,
+    body: Brake,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Brake> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/kinds/${part(kind)}/brake`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
   }
 
   /** Grants nothing of it, in any queue and of any tenant, until resumed. */
@@ -2253,7 +2385,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/operations", { query: options });
   }
 
-  /** Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes or deletes. */
+  /** Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes. */
   createOperation(
     body: CreateOperation,
     options: {
@@ -2389,6 +2521,35 @@ export abstract class Calls {
       "PUT",
       `/v1/queues/${part(queue)}`,
       { body, query, headers: { "Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match } },
+    );
+  }
+
+  /** Reads its brake; without one the mode is `off`. */
+  getQueueBrake(
+    queue: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Brake> {
+    return this.call("GET", `/v1/queues/${part(queue)}/brake`, { query: options });
+  }
+
+  /** Sets its brake; mode `off` removes it. */
+  putQueueBrake(
+    queue: string,
+    body: Brake,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Brake> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/queues/${part(queue)}/brake`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
 
@@ -2755,6 +2916,37 @@ export abstract class Calls {
     return this.call(
       "PUT",
       `/v1/tenants/${part(tenant)}/keys/${part(key)}`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Reads its brake; without one the mode is `off`. */
+  getKeyBrake(
+    tenant: string,
+    key: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Brake> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/keys/${part(key)}/brake`, { query: options });
+  }
+
+  /** Sets its brake; mode `off` removes it. */
+  putKeyBrake(
+    tenant: string,
+    key: string,
+    body: Brake,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Brake> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/tenants/${part(tenant)}/keys/${part(key)}/brake`,
       { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }

@@ -50,6 +50,12 @@ impl Api {
         {
             unique.on_conflict = OnConflict::Reject;
         }
+        for id in command.after.iter().flat_map(|after| &after.executions) {
+            if !self.reaches_execution(call, tenant, id)? {
+                let execution = id.clone();
+                return Err(Refusal::DependencyNotFound { execution }.into());
+            }
+        }
         command.fingerprint = content;
         command.traceparent = call.traceparent();
         Ok(command)

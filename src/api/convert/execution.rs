@@ -4,9 +4,9 @@ use crate::convert::schedule::{TemplateWire, template};
 use crate::convert::{execution_name, key, notify, policy, queue_name};
 use crate::handlers::executions::group_name;
 use crate::issues::{At, Issues};
-use crate::unsupported::Feature;
 use punctual_base::ids::{ExecutionId, QueueId, TenantId};
 use punctual_base::time::Timestamp;
+use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{SubmitExecution, UniqueKey};
 use punctual_model::command::outcome::CancelDid;
 use punctual_model::execution::{Attempt, Execution, ExecutionState};
@@ -32,9 +32,7 @@ pub fn submission(
         None => Some(QueueId::default_queue()),
         Some(text) => queue_name(issues, &at.key("queue"), text),
     };
-    if wire.after.as_ref().is_some_and(|a| !a.is_empty()) {
-        Feature::After.refuse(issues, &at.key("after"));
-    }
+    let after = after(issues, at, &wire);
     let due_at = due_at(issues, at, &wire, now);
     let unique = wire.unique.as_ref().map(|u| {
         let place = at.key("unique");
@@ -77,6 +75,40 @@ pub fn submission(
         traceparent: None,
         fingerprint: 0,
         replay_of: None,
+        after,
+    })
+}
+
+fn after(issues: &mut Issues, at: &At<'_>, wire: &wire::SubmitExecution) -> Option<After> {
+    let (place, names) = (at.key("after"), wire.after.as_deref().unwrap_or_default());
+    if names.is_empty() {
+        if wire.run_if.is_some() || wire.otherwise.is_some() {
+            issues.add(
+                &place,
+                "required",
+                "is required beside run_if and otherwise: the ids to wait for",
+            );
+        }
+        return None;
+    }
+    issues.length(&place, names.len(), &limits::AFTER);
+    let (run_if, otherwise) = (
+        wire.run_if.unwrap_or_default(),
+        wire.otherwise.unwrap_or_default(),
+    );
+    if otherwise == Otherwise::DeadLetter && run_if != RunIf::Succeeded {
+        issues.add(
+            &at.key("otherwise"),
+            "contradiction",
+            "dead_letter belongs to run_if succeeded; leave it out",
+        );
+    }
+    let ids = names.iter().enumerate();
+    let ids = ids.filter_map(|(i, text)| execution_name(issues, &place.index(i), text));
+    Some(After {
+        executions: ids.collect(),
+        run_if,
+        otherwise,
     })
 }
 
@@ -154,6 +186,8 @@ pub fn execution_out(found: &Found, shown: &Shown<'_>) -> wire::Execution {
 fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> wire::Execution {
     let template = &row.template;
     let occurrence = row.occurrence.as_ref();
+    let after = row.awaited.as_ref().map(|awaited| &awaited.after);
+    let firsts = after.iter().flat_map(|after| &after.executions);
     wire::Execution {
         execution_id: row.id.to_string(),
         tenant: shown.tenant.to_string(),
@@ -188,6 +222,10 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> wire::
         attempts_started: row.attempts_started,
         lease_losses: row.lease_losses,
         releases: row.releases,
+        spared: row.spared,
+        after: firsts.map(ToString::to_string).collect(),
+        run_if: after.map(|after| after.run_if),
+        otherwise: after.map(|after| after.otherwise),
         progress: Json::from_stored(&row.progress),
         cancel: row.cancel.as_ref().map(|c| wire::CancelRequested {
             at: c.at.into(),

@@ -6,6 +6,7 @@
 //! 2. What goes out reads back: a `PUT` of what a `GET` answered is the same definition.
 
 pub mod audit;
+pub mod brake;
 pub mod execution;
 pub mod http_call;
 pub mod json;

@@ -1,6 +1,7 @@
 //! Notices, in both directions.
 //!
-//! Callers: `convert::schedule`, for schedules and submissions. Invariant: [`shown`] gives back what [`asked`] was given, with
+//! Callers: `convert::schedule`, for schedules and submissions; `convert::brake`.
+//! Invariant: [`shown`] gives back what [`asked`] was given, with
 //! concrete defaults.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,19 +17,48 @@ use punctual_wire::{self as wire, HttpCall, HttpPayload, Json, Span, limits};
 
 /// Begins the event that has a duration.
 const WITHIN: &str = "not_succeeded_within:";
-/// What an execution that was submitted can tell.
-const OF_ENDS: [NoticeEvent; 3] = [
-    NoticeEvent::Succeeded,
-    NoticeEvent::DeadLettered,
-    NoticeEvent::Failed,
-];
+
+/// Whose notices they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Teller {
+    /// Tells of its end.
+    Submission,
+    /// Tells of the ends of its executions, and of itself.
+    Schedule,
+    /// Tells of itself.
+    Brake,
+}
+
+impl Teller {
+    fn tells(self, event: NoticeEvent) -> bool {
+        match event {
+            NoticeEvent::Succeeded | NoticeEvent::DeadLettered | NoticeEvent::Failed => {
+                self != Self::Brake
+            }
+            NoticeEvent::Skipped | NoticeEvent::PausedItself | NoticeEvent::NotSucceeded => {
+                self == Self::Schedule
+            }
+            NoticeEvent::BrakeEngaged | NoticeEvent::BrakeReleased => self == Self::Brake,
+        }
+    }
+
+    /// All that it tells, for messages.
+    fn words(self) -> String {
+        let told = NoticeEvent::ALL.iter().filter(|event| self.tells(**event));
+        let words = told.map(|event| match event {
+            NoticeEvent::NotSucceeded => format!("{WITHIN}2h"),
+            _ => event.as_str().to_owned(),
+        });
+        words.collect::<Vec<_>>().join(", ")
+    }
+}
 
 /// Towards the model. `None`: no notices, or something was noted.
 pub fn asked(
     issues: &mut Issues,
     at: &At<'_>,
     wire: wire::Notify,
-    of_schedule: bool,
+    teller: Teller,
 ) -> Option<Notify> {
     if wire == wire::Notify::default() {
         return None;
@@ -37,7 +67,7 @@ pub fn asked(
         issues,
         &at.key("on"),
         wire.on.as_deref().unwrap_or_default(),
-        of_schedule,
+        teller,
     );
     let queue = match wire.queue.as_deref() {
         None => Some(QueueId::default_queue()),
@@ -74,14 +104,14 @@ fn events(
     issues: &mut Issues,
     at: &At<'_>,
     words: &[String],
-    of_schedule: bool,
+    teller: Teller,
 ) -> (BTreeSet<NoticeEvent>, Option<Millis>) {
     let (mut on, mut within) = (BTreeSet::new(), None);
     if words.is_empty() {
         issues.add(
             at,
             "required",
-            "is required: what is told, such as [\"dead_lettered\"]",
+            format!("is required: what is told, of {}", teller.words()),
         );
     }
     for (index, word) in words.iter().enumerate() {
@@ -101,17 +131,11 @@ fn events(
             None => NoticeEvent::from_word(word).filter(|e| *e != NoticeEvent::NotSucceeded),
         };
         match event {
-            Some(event) if of_schedule || OF_ENDS.contains(&event) => {
+            Some(event) if teller.tells(event) => {
                 on.insert(event);
             }
-            Some(_) => issues.add(&place, "invalid", format!("{word:?} is for schedules")),
-            None => {
-                let known = NoticeEvent::ALL
-                    .iter()
-                    .filter(|e| **e != NoticeEvent::NotSucceeded);
-                let known: Vec<&str> = known.map(|event| event.as_str()).collect();
-                let known = known.join(", ");
-                let detail = format!("{word:?} is not known; there is {known}, {WITHIN}2h");
+            _ => {
+                let detail = format!("{word:?} is not told here; there is {}", teller.words());
                 issues.add(&place, "invalid", detail);
             }
         }

@@ -1,15 +1,16 @@
 //! Operations, in both directions.
 
-use crate::convert::{paused, queue_name, schedule_name};
+use crate::convert::{paused, policy, queue_name, schedule_name};
 use crate::defaults;
 use crate::handlers::executions::{group_name, group_of};
 use crate::handlers::label_of;
 use crate::issues::{At, Issues};
 use crate::problem::Error;
 use punctual_base::ids::{OperationId, Revision, TenantId};
+use punctual_base::time::Millis;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::operation::{
-    Operation, OperationAction, OperationSpec, OperationState, Selection,
+    Operation, OperationAction, OperationSpec, OperationState, ScheduleChanges, Selection,
 };
 use punctual_wire as wire;
 use punctual_wire::limits;
@@ -28,6 +29,8 @@ pub fn operation_of(text: &str) -> Result<OperationId, String> {
 pub struct Care {
     /// Things in a second.
     pub rate: Option<u32>,
+    /// Time until it has that rate.
+    pub ramp: Option<wire::Span>,
     /// Executions made first.
     pub canary: Option<u32>,
     /// Share of failures, in percent.
@@ -60,6 +63,55 @@ pub fn spec(
         max_failed: issues.count(&root.key("max_failed"), max_failed, &limits::MAX_FAILED),
         mode: wire::CancelMode::default(),
         range: None,
+        ramp: care.ramp.map_or(Millis::ZERO, |ramp| {
+            issues.span(&root.key("ramp"), ramp, &limits::RAMP_MS)
+        }),
+        changes: None,
+    }
+}
+
+/// What an update changes; `None` for any other action.
+pub fn changes(
+    issues: &mut Issues,
+    action: OperationAction,
+    set: Option<wire::ScheduleChanges>,
+) -> Option<ScheduleChanges> {
+    let root = At::Root;
+    let at = root.key("set");
+    let set = set.filter(|set| *set != wire::ScheduleChanges::default());
+    match (action == OperationAction::UpdateSchedules, &set) {
+        (true, None) => issues.add(
+            &at,
+            "required",
+            "is required: queue, priority, retry or timeouts",
+        ),
+        (false, Some(_)) => issues.add(&at, "invalid", "belongs to update_schedules"),
+        _ => {}
+    }
+    let set = set?;
+    if let Some(priority) = set.priority {
+        issues.number(&at.key("priority"), priority.into(), &limits::PRIORITY);
+    }
+    Some(ScheduleChanges {
+        queue: set
+            .queue
+            .and_then(|text| queue_name(issues, &at.key("queue"), &text)),
+        priority: set.priority,
+        retry: set
+            .retry
+            .map(|retry| policy::retry(issues, &at.key("retry"), Some(retry))),
+        timeouts: set
+            .timeouts
+            .map(|all| policy::timeouts(issues, &at.key("timeouts"), Some(all))),
+    })
+}
+
+fn changes_out(changes: &ScheduleChanges) -> wire::ScheduleChanges {
+    wire::ScheduleChanges {
+        queue: changes.queue.as_ref().map(ToString::to_string),
+        priority: changes.priority,
+        retry: changes.retry.as_ref().map(policy::retry_out),
+        timeouts: changes.timeouts.as_ref().map(policy::timeouts_out),
     }
 }
 
@@ -179,6 +231,8 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
         from: spec.range.map(|range| range.from.into()),
         to: spec.range.map(|range| range.to.into()),
         rate: spec.rate,
+        ramp: (spec.ramp > Millis::ZERO).then(|| spec.ramp.into()),
+        set: spec.changes.as_ref().map(changes_out),
         canary: spec.canary,
         max_failed: spec.max_failed,
         state,

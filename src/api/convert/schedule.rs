@@ -165,14 +165,13 @@ pub fn template(
     let requires = labels(issues, &at.key("requires"), wire.requires);
     let retry = policy::retry(issues, &at.key("retry"), wire.retry);
     let timeouts = policy::timeouts(issues, &at.key("timeouts"), wire.timeouts);
-    let notify = wire.notify.and_then(|wire_notify| {
-        notify::asked(
-            issues,
-            &at.key("notify"),
-            wire_notify,
-            wire.schedule.is_some(),
-        )
-    });
+    let teller = match wire.schedule {
+        Some(_) => notify::Teller::Schedule,
+        None => notify::Teller::Submission,
+    };
+    let notify = wire
+        .notify
+        .and_then(|wire_notify| notify::asked(issues, &at.key("notify"), wire_notify, teller));
     Some(JobTemplate {
         kind: kind?,
         payload,

@@ -9,6 +9,7 @@ use crate::reads::execution_rows;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Timestamp;
+use punctual_model::after::Verdict;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
 use punctual_state::gates::{Gate, Subject, first};
@@ -25,6 +26,7 @@ impl Sight<'_> {
             true => self.behind(execution)?,
             false => open("overlap"),
         });
+        gates.push(after(execution));
         gates.extend(self.looked_at(Gate::ALL, Subject::of(execution)));
         if let Some(queue) = self.reader.queue_name(execution.queue) {
             let wanted = Wanted {
@@ -126,6 +128,38 @@ impl Sight<'_> {
     }
 }
 
+/// The gate of the executions that it runs after.
+fn after(execution: &Execution) -> wire::ExplainedGate {
+    let Some(awaited) = &execution.awaited else {
+        return open("after");
+    };
+    let (ids, what): (Vec<_>, _) = match awaited.verdict() {
+        Verdict::Met => return open("after"),
+        Verdict::Waits => (awaited.open.iter().collect(), "must end first"),
+        Verdict::Unmet => (
+            awaited.blocker().into_iter().collect(),
+            "did not end as asked",
+        ),
+    };
+    let blockers: Vec<_> = ids
+        .iter()
+        .take(BLOCKERS_SHOWN)
+        .map(ToString::to_string)
+        .collect();
+    let more = if ids.len() > blockers.len() {
+        " and more"
+    } else {
+        ""
+    };
+    let run_if = awaited.after.run_if.as_str();
+    let detail = format!("{}{more} {what} (run_if {run_if})", blockers.join(", "));
+    wire::ExplainedGate {
+        since: Some(execution.created_at.into()),
+        blockers,
+        ..shut("after", detail)
+    }
+}
+
 fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
     let next = execution.next_attempt_at.unwrap_or(execution.due_at);
     if execution.state != ExecutionState::BackingOff || next <= now {
@@ -133,7 +167,8 @@ fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
     }
     let detail = format!(
         "attempt {} of {} did not succeed; the next one may begin at {next}",
-        execution.attempts_started, execution.template.retry.max_attempts
+        execution.attempts.last().map_or(0, |last| last.attempt),
+        execution.template.retry.max_attempts
     );
     wire::ExplainedGate {
         since: Some(execution.state_since.into()),
@@ -155,7 +190,13 @@ pub(crate) fn explain_execution(
     let execution = match &found {
         Found::Final(done) => {
             let (ended, why) = (done.finished_at, done.reason.as_str());
-            let sentence = format!("it ended as {state} at {ended} ({why})");
+            let unmet = after(&done.execution)
+                .detail
+                .filter(|_| done.execution.verdict() == Verdict::Unmet);
+            let unmet = unmet
+                .map(|detail| format!(": {detail}"))
+                .unwrap_or_default();
+            let sentence = format!("it ended as {state} at {ended} ({why}){unmet}");
             return Ok(sight.answer((state, Some(ended)), Vec::new(), &sentence));
         }
         Found::Open(_, Some(lease)) => {
@@ -182,6 +223,9 @@ pub(crate) fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Optio
     let Found::Open(execution, None) = found else {
         return None;
     };
+    if let Some(first) = execution.awaited.as_ref().and_then(|a| a.blocker()) {
+        return Some(format!("execution {first}"));
+    }
     if execution.buffered {
         return Some("the execution before it".to_owned());
     }
@@ -201,6 +245,7 @@ pub(crate) fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Optio
         }
         Gate::QueueAccess => format!("{what} (closed to its tenant)"),
         Gate::KeyLimit | Gate::QueueLimit | Gate::TenantLimit => format!("{what} (full)"),
+        Gate::QueueBrake | Gate::KindBrake | Gate::KeyBrake => format!("{what} (brake)"),
         Gate::QueueRate | Gate::TenantRate | Gate::KeyRate => format!("{what} (rate)"),
     })
 }

@@ -48,7 +48,8 @@ fn writes() -> Vec<Route> {
         Code::TenantNotFound,
         Code::IdConflict,
         Code::UniqueKeyHeld,
-        Code::NotSupported,
+        Code::DependencyNotFound,
+        Code::QuotaReached,
         Code::QuotaExceeded,
         Code::QueueNotAllowed,
     ];

@@ -1,4 +1,4 @@
-//! Calls about kinds. A kind is a word that schedules and executions carry; all that is kept of it is its pause.
+//! Calls about kinds. A kind is a word that schedules and executions carry; only its pause and its brake are kept.
 
 use std::sync::Arc;
 
@@ -69,8 +69,7 @@ async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
-    let kind = Kind::new(call.part("kind"))
-        .map_err(|why| Error::parameter("path:kind", format!("the name {why}")))?;
+    let kind = kind_name(&call)?;
     let shown = || {
         let cluster = &api.state(&call).cluster;
         let shown = wire::KindPause {
@@ -81,4 +80,9 @@ async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, 
     };
     let scope = PauseScope::Kind(kind.clone());
     pauses::set_pause(&api, &call, scope, is_paused, shown).await
+}
+
+pub(super) fn kind_name(call: &Call) -> Result<Kind, Error> {
+    Kind::new(call.part("kind"))
+        .map_err(|why| Error::parameter("path:kind", format!("the name {why}")))
 }

@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod backup;
+mod brakes;
 pub mod cluster;
 mod dev_clock;
 pub mod executions;
@@ -40,6 +41,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(explain::routes());
     rows.extend(needing(Right::Operate, queues::routes()));
     rows.extend(needing(Right::Operate, kinds::routes()));
+    rows.extend(needing(Right::Operate, brakes::routes()));
     rows.extend(needing(Right::Operate, tenants::routes()));
     rows.extend(needing(Right::Work, leases::routes()));
     rows.extend(needing(Right::Operate, workers::routes()));

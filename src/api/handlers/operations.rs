@@ -7,7 +7,7 @@ use crate::Api;
 use crate::access::Rights;
 use crate::actions::{Done, unexpected};
 use crate::call::Call;
-use crate::convert::operation::{Care, operation_of, operation_out, selection, spec};
+use crate::convert::operation::{Care, changes, operation_of, operation_out, selection, spec};
 use crate::convert::tenant as tenant_name;
 use crate::cursor::ListQuery;
 use crate::issues::{At, Issues};
@@ -41,7 +41,7 @@ pub fn routes() -> Vec<Route> {
         Route::new("POST", COLLECTION, "createOperation", handler!(create))
             .says(
                 "operations",
-                "Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes or deletes.",
+                "Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes.",
             )
             .writes()
             .narrows()
@@ -102,12 +102,14 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let care = Care {
         rate: body.rate,
+        ramp: body.ramp,
         canary: body.canary,
         max_failed: body.max_failed,
     };
     let selected = selection(&mut issues, body.action, &body.filter);
     let mut wanted = spec(&mut issues, body.action, selected.unwrap_or_default(), care);
     wanted.mode = body.mode.unwrap_or_default();
+    wanted.changes = changes(&mut issues, body.action, body.set);
     let tenant = issues.finish_with(tenant)?;
     if !call.rights.reaches_tenant(tenant.as_str()) {
         return Err(Refusal::TenantNotFound.into());
@@ -116,6 +118,9 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if !reaches(&call.rights, queue) {
         let detail = "the token reaches some queues only: name one of them in /filter/queue";
         return Err(Error::new(Code::QueueNotAllowed, detail));
+    }
+    if let Some(queue) = wanted.changes.as_ref().and_then(|set| set.queue.as_ref()) {
+        call.reaches_queue(queue)?;
     }
     if wanted.action == OperationAction::Replay && call.rehearsal.is_none() {
         api.check_disk()?;

@@ -184,7 +184,7 @@ async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &usage_out(row, &used))
 }
 
-fn key_name(call: &Call) -> Result<String, Error> {
+pub(super) fn key_name(call: &Call) -> Result<String, Error> {
     let mut issues = Issues::default();
     let root = At::Root;
     let key = crate::convert::concurrency_key(&mut issues, &root, call.part("key"));

@@ -13,6 +13,7 @@ use punctual_base::width;
 use punctual_leader::clock::age;
 use punctual_leader::ends::{OTHER, QUEUES_MAX};
 use punctual_leader::metric::{Figure, Value};
+use punctual_model::brake::{BrakeScope, BrakeState};
 use punctual_model::queue::Queue;
 use punctual_raft::Role;
 
@@ -91,6 +92,18 @@ impl Api {
 
     fn total_figures(&self, all: &mut Vec<Figure>) {
         let resident = self.replica.resident();
+        for noun in BrakeScope::NOUNS {
+            for state in BrakeState::ALL {
+                let brakes = resident.brakes.values();
+                let count = brakes
+                    .filter(|row| row.scope.noun() == noun && row.state() == *state)
+                    .count();
+                all.push(
+                    NodeMetric::Brakes
+                        .figure(&[noun, state.as_str()], Value::Whole(width::to_u64(count))),
+                );
+            }
+        }
         let schedules = resident.usage.values().map(|u| u.schedules);
         for (metric, value) in [
             (NodeMetric::Tenants, width::to_u64(resident.tenants.len())),

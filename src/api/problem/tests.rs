@@ -1,6 +1,9 @@
 //! What each problem says, and which are worth a repeat.
 
 use super::*;
+use punctual_base::ids::ExecutionId;
+use punctual_model::command::outcome::{Quota, Refusal};
+use punctual_model::execution::ExecutionState;
 
 #[test]
 fn only_what_a_repeat_may_change_is_retryable() {

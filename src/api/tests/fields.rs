@@ -19,6 +19,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         r#"{"from":"2026-01-01T00:00:00Z","to":"2026-01-02T00:00:00Z"}"#,
         "",
     ),
+    ("Brake", "PUT /v1/kinds/k/brake", "{}", ""),
     (
         "Claim",
         "/v1/leases:claim",
@@ -145,6 +146,12 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         "/v1/tenants/default/schedules:batch",
         "{}",
         "",
+    ),
+    (
+        "ScheduleChanges",
+        "/v1/operations",
+        r#"{"action":"update_schedules","filter":{},"set":{}}"#,
+        "/set",
     ),
     (
         "SubmitBatch",

@@ -367,15 +367,6 @@ async fn features_of_later_versions_are_refused_by_name() {
             "{body}"
         );
     }
-    let after = r#"{"kind":"a","after":["e1"]}"#;
-    let answer = node
-        .ask("POST", "/v1/tenants/default/executions", after)
-        .await
-        .must(422);
-    assert_eq!(
-        (answer.code(), answer.pointer()),
-        ("not_supported", "/after")
-    );
     let empty = r#"{"rule":{"every":"1h"},"notify":{},"rule":{"every":"1h"}}"#;
     node.ask("PUT", "/v1/tenants/default/schedules/x", empty)
         .await

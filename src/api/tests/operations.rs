@@ -44,9 +44,12 @@ async fn ended(nodes: &Nodes, operation: &Value) -> Value {
     panic!("it goes on: {:#}", nodes.good(&call, &Value::Null).await);
 }
 
-/// The first block of JSON behind `mark` on the page about operations.
 fn of_the_page(mark: &str) -> Value {
-    let page = include_str!("../../../docs/bulk-work.md");
+    example(include_str!("../../../docs/bulk-work.md"), mark)
+}
+
+/// The first block of JSON behind `mark` on a page of the docs.
+pub(super) fn example(page: &str, mark: &str) -> Value {
     let (_, rest) = page.split_once(mark).expect("the mark is on the page");
     let (_, rest) = rest.split_once("```json\n").expect("a block of JSON");
     let (block, _) = rest.split_once("```").expect("the end of the block");
@@ -316,4 +319,45 @@ async fn a_token_for_some_queues_names_one_and_sees_its_own_operations() {
     let target = format!("{}:abort", path(&theirs));
     let denied = ask(&node, &some, "POST", &target, "").await.must(404);
     assert_eq!(denied.code(), "operation_not_found");
+}
+
+#[tokio::test(start_paused = true)]
+async fn schedules_are_updated_as_the_page_shows_and_keep_their_times() {
+    let nodes = Nodes::two(620).await;
+    let mut before = Vec::new();
+    for n in 0..25 {
+        let team = if n == 0 { "mail" } else { "billing" };
+        let body = json!({"rule": {"every": "1h"}, "payload": n, "labels": {"team": team}});
+        before.push(nodes.good(&format!("PUT {SCHEDULES}/s{n}"), &body).await);
+    }
+    let mut body = of_the_page("## Changing many schedules");
+    let done = ended(&nodes, &begin(&nodes, &body).await).await;
+    assert_eq!((&done["done"], &done["refused"]), (&json!(24), &json!(0)));
+    for (n, before) in before.iter().enumerate() {
+        let now = nodes
+            .good(&format!("GET {SCHEDULES}/s{n}"), &Value::Null)
+            .await;
+        for field in [
+            "/queue",
+            "/priority",
+            "/retry/max_attempts",
+            "/timeouts/attempt",
+        ] {
+            let expected = if n == 0 { before } else { &body["set"] };
+            assert_eq!(now.pointer(field), expected.pointer(field), "s{n}{field}");
+        }
+        assert_eq!(now["status"]["next"], before["status"]["next"]);
+        assert_eq!(now["payload"], n);
+    }
+    body["action"] = json!("delete_schedules");
+    for wrong in [body, json!({"action": "update_schedules", "filter": {}})] {
+        assert_eq!(
+            nodes
+                .ask(0, "POST", OPERATIONS, &wrong)
+                .await
+                .must(422)
+                .pointer(),
+            "/set"
+        );
+    }
 }

@@ -26,9 +26,11 @@ const OTHERS: &[&str] = &[
     "listSchedules",
     // They are about the tenant: only a token for all its queues changes it, and each sees its figures.
     "getKey",
+    "getKeyBrake",
     "getTenant",
     "pauseTenant",
     "putKey",
+    "putKeyBrake",
     "putTenant",
     "resumeTenant",
     "tenantUsage",

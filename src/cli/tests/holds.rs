@@ -83,3 +83,29 @@ fn a_schedule_shows_its_policies() {
         assert!(out.contains(line), "{line}\n{out}{err}");
     }
 }
+
+#[test]
+fn brakes_dependencies_and_updates_are_asked_for_by_flags() {
+    let brake = r#"{"window":20,"status":{"scope":"key","name":"default/db","state":"engaged","failed":11}}"#;
+    let server = serve(&[(200, brake), (201, "{}"), (422, "{}")]);
+    let run = |line: &str| punctual(&server.url, &line.split(' ').collect::<Vec<_>>());
+    let (_, out, err) = run("brake put key db --max-failed 80 --probe-every 30s");
+    assert!(
+        out.contains("engaged") && out.contains("11 of 20"),
+        "{out}{err}"
+    );
+    let (line, body) = server.request(0);
+    assert_eq!(line, "PUT /v1/tenants/default/keys/db/brake");
+    assert_eq!(body, json!({"max_failed": 80, "probe_every": "30s"}));
+    run("execution submit --kind k --after a --after b --run-if ended");
+    assert_eq!(
+        server.request(1).1,
+        json!({"kind": "k", "after": ["a", "b"], "run_if": "ended"})
+    );
+    run(r#"operation start update-schedules --all --ramp 1m --set {"priorty":7}"#);
+    let (_, body) = server.request(2);
+    assert_eq!(
+        (&body["set"], &body["ramp"]),
+        (&json!({"priorty": 7}), &json!("1m"))
+    );
+}

@@ -2,12 +2,16 @@
 //!
 //! Callers: `leader::admission`. Apply judges again by the same gates ([`punctual_state::gates`]).
 
+use std::collections::BTreeMap;
+
 use crate::admission::Admission;
 use crate::lines::HeldBy;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
-use punctual_model::command::outcome::LineValue;
+use punctual_model::brake::BrakeScope;
+use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_model::queue::QueueOrder;
+use punctual_state::brakes;
 use punctual_state::gates::{self, Subject};
 use punctual_state::resident::Resident;
 
@@ -97,34 +101,77 @@ fn judge(
     }
 }
 
-/// What holds an item back while others of its line may go, and until when.
-pub(super) fn held_by(
-    resident: &Resident,
-    now: Timestamp,
-    tenant: TenantNo,
-    item: &LineValue,
-) -> Option<(HeldBy, Option<Timestamp>)> {
-    let subject = Subject {
+/// How far picks have spent the brakes of kinds and keys. Grants under way are not counted by kind or key; without this, every
+/// waiting worker would be picked a whole batch for each probe, for apply to refuse.
+#[derive(Debug, Default)]
+pub(super) struct Picked(BTreeMap<BrakeScope, u64>);
+
+impl Picked {
+    /// What one more pick meets at each brake that is not released.
+    fn take<'a>(
+        &self,
+        resident: &'a Resident,
+        now: Timestamp,
+        subject: Subject<'_>,
+    ) -> impl Iterator<Item = (gates::Gate, &'a BrakeScope, Result<u64, Timestamp>)> {
+        gates::Gate::BRAKES.iter().filter_map(move |gate| {
+            let brake = gate.brake(resident, subject)?;
+            let spent = self.0.get(&brake.scope).copied().unwrap_or(0);
+            Some((*gate, &brake.scope, brakes::take(brake, spent, 0, now)?))
+        })
+    }
+
+    /// Counts an item that nothing held.
+    pub(super) fn add(&mut self, resident: &Resident, now: Timestamp, item: &ReadyItem) {
+        let taken = self.take(resident, now, subject_of(item.tenant, &item.hint));
+        let spent: Vec<_> = taken
+            .filter_map(|(_, scope, taken)| Some((scope.clone(), taken.ok()?)))
+            .collect();
+        self.0.extend(spent);
+    }
+
+    /// What holds an item back while others of its line may go, and until when.
+    pub(super) fn held_by(
+        &self,
+        resident: &Resident,
+        now: Timestamp,
+        tenant: TenantNo,
+        item: &LineValue,
+    ) -> Option<(HeldBy, Option<Timestamp>)> {
+        use gates::Gate::{KeyBrake, KeyLimit, KeyRate};
+        let subject = subject_of(tenant, item);
+        let (gate, hold) =
+            gates::first(gates::Gate::OF_ITEM, resident, now, subject, 0).or_else(|| {
+                let mut taken = self.take(resident, now, subject);
+                taken.find_map(|(gate, _, taken)| Some((gate, gates::Hold::Until(taken.err()?))))
+            })?;
+        let by = match (gate, &item.concurrency_key) {
+            (KeyLimit | KeyBrake | KeyRate, Some(key)) => HeldBy::Key(key.clone()),
+            _ => HeldBy::Kind(item.kind.clone()),
+        };
+        Some((by, hold.until()))
+    }
+}
+
+fn subject_of(tenant: TenantNo, item: &LineValue) -> Subject<'_> {
+    Subject {
         tenant: Some(tenant),
         queue: None,
         kind: Some(&item.kind),
         key: item.concurrency_key.as_deref(),
-    };
-    let (gate, hold) = gates::first(gates::Gate::OF_ITEM, resident, now, subject, 0)?;
-    let by = match (gate, &item.concurrency_key) {
-        (gates::Gate::KeyLimit | gates::Gate::KeyRate, Some(key)) => HeldBy::Key(key.clone()),
-        _ => HeldBy::Kind(item.kind.clone()),
-    };
-    Some((by, hold.until()))
+    }
 }
 
-/// Whether the concurrency key of an item may hold it back: it has limits.
+/// Whether the concurrency key of an item may hold it back: it has limits or a brake.
 pub(super) fn is_limited(resident: &Resident, tenant: TenantNo, item: &LineValue) -> bool {
     let Some(key) = &item.concurrency_key else {
         return false;
     };
     let state = resident.keys.get(&(tenant, key.clone()));
     state.is_some_and(|state| state.max_leased.is_some() || state.rate.is_some())
+        || gates::Gate::KeyBrake
+            .brake(resident, subject_of(tenant, item))
+            .is_some()
 }
 
 pub(super) fn weight(resident: &Resident, queue: QueueNo, tenant: TenantNo) -> u64 {

@@ -8,6 +8,7 @@ use crate::admission::gates::Gate;
 use crate::admission::{Admission, Seat, Sharer, UNIT, Wake};
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
+use punctual_base::width;
 
 impl Admission {
     /// Changes a line and gives it the seat that follows; forgets it when nothing of it is left.
@@ -73,7 +74,8 @@ impl Sharer {
         let rank = self.line.head_rank().filter(|_| !self.gated);
         let seat = rank.map(|rank| {
             let outer = if priority_first { rank } else { 0 };
-            let ratio = self.leased.saturating_mul(UNIT) / self.weight.max(1);
+            let running = self.leased.saturating_sub(width::to_u64(self.ending.len()));
+            let ratio = running.saturating_mul(UNIT) / self.weight.max(1);
             (outer, ratio, self.spent, tenant)
         });
         if seat == self.seat {

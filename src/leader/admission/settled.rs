@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 
 use crate::admission::{Admission, SURPRISE, offer_of};
 use crate::lines::HeldBy;
-use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::{GrantRefusal, ReadyItem};
+use punctual_model::lease::Lease;
 use punctual_model::policy::RateLimit;
 use punctual_state::resident::Resident;
 
@@ -42,7 +43,12 @@ impl Admission {
         let soon = now.plus(SURPRISE);
         match why {
             None
-            | Some(GrantRefusal::NotReady | GrantRefusal::KeyFull | GrantRefusal::Namesake) => {}
+            | Some(
+                GrantRefusal::NotReady
+                | GrantRefusal::KeyFull
+                | GrantRefusal::Namesake
+                | GrantRefusal::Braked,
+            ) => {}
             Some(GrantRefusal::QueueFull) => self.shut_queue(queue, soon),
             Some(GrantRefusal::TenantFull) => self.shut_tenant(queue, tenant, soon),
             Some(GrantRefusal::NotAllowed | GrantRefusal::Paused) => {
@@ -87,14 +93,26 @@ impl Admission {
         self.free_tenant(tenant)
     }
 
+    /// A claim reports the end of a lease. It counts against its tenant's share no more: else the slot that it frees would go
+    /// to another tenant, and slow work would get more than its weight.
+    pub fn ending(&mut self, lease: &Lease) {
+        self.with(lease.queue, lease.tenant, |s| {
+            s.ending.insert(lease.execution.clone());
+        });
+    }
+
     /// A lease ended, of this concurrency key. Answers the queues that may serve again.
     pub fn freed(
         &mut self,
         queue: QueueNo,
         tenant: TenantNo,
+        execution: &ExecutionId,
         key: Option<&str>,
     ) -> BTreeSet<QueueNo> {
-        self.with(queue, tenant, |s| s.leased = s.leased.saturating_sub(1));
+        self.with(queue, tenant, |s| {
+            s.leased = s.leased.saturating_sub(1);
+            s.ending.remove(execution);
+        });
         let mut queues = self.free_tenant(tenant);
         queues.insert(queue);
         if let Some(key) = key {

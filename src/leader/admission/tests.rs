@@ -115,7 +115,8 @@ impl Bench {
         if let Some(usage) = self.resident.usage.get_mut(&TenantNo(tenant)) {
             usage.leased -= 1;
         }
-        self.admission.freed(Q, TenantNo(tenant), None)
+        let any = ExecutionId::new("e").expect("a good name");
+        self.admission.freed(Q, TenantNo(tenant), &any, None)
     }
 }
 

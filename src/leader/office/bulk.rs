@@ -123,7 +123,7 @@ impl Office {
         let rate = {
             let resident = self.shared.replica.resident();
             let row = resident.operations.get(&operation);
-            row.map_or(1, |row| row.spec.rate.max(1))
+            row.map_or(1, |row| row.rate_at(self.now))
         };
         let is_held = (done as usize) < items;
         let wait = if is_held { REST } else { Duration::ZERO };

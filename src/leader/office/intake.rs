@@ -110,9 +110,10 @@ impl Office {
                 concurrency_key,
                 ..
             } => {
-                self.expiry.forget(&(execution, tenant), fencing_token);
                 let key = concurrency_key.as_deref();
-                self.dirty.extend(self.admission.freed(queue, tenant, key));
+                let freed = self.admission.freed(queue, tenant, &execution, key);
+                self.dirty.extend(freed);
+                self.expiry.forget(&(execution, tenant), fencing_token);
                 if let Some(key) = concurrency_key {
                     self.free_slots.freed(resident, tenant, key);
                 }
@@ -126,6 +127,20 @@ impl Office {
             }
             // The sink has dealt with them already.
             Effect::AnnounceFinal { .. } | Effect::NoteSkipped { .. } => {}
+        }
+    }
+
+    /// Tells admission of the leases that a new claim reports as over.
+    pub(super) fn note_endings(&mut self, claim: u64) {
+        let resident = self.shared.replica.resident();
+        let over = self.claims.get(claim).into_iter().flat_map(|w| &w.over);
+        for (execution, token) in over {
+            if let Some(lease) = resident
+                .leases_on(execution)
+                .find(|lease| lease.fencing_token == *token)
+            {
+                self.admission.ending(lease);
+            }
         }
     }
 

@@ -65,6 +65,7 @@ impl Office {
         if reporting {
             let group = self.new_group(reports.len(), GroupReply::Claim(id));
             self.push_parts(group, reports);
+            self.note_endings(id);
         }
         let draining = self.shared.workers.lock().is_draining(&worker);
         if self.has_replay(id) || draining {

@@ -8,7 +8,12 @@ use punctual_model::operation::{
 };
 
 /// Begins an operation on all that is in queue `work`.
-async fn begin(leader: &Arc<Leader>, action: OperationAction, rate: u32) -> OperationId {
+async fn begin(
+    leader: &Arc<Leader>,
+    action: OperationAction,
+    rate: u32,
+    ramp: Millis,
+) -> OperationId {
     let create = CreateOperation {
         tenant: TenantId::default_tenant(),
         spec: OperationSpec {
@@ -22,6 +27,8 @@ async fn begin(leader: &Arc<Leader>, action: OperationAction, rate: u32) -> Oper
             max_failed: 100,
             mode: CancelMode::Request,
             range: None,
+            ramp,
+            changes: None,
         },
         matched: 0,
         at_least: false,
@@ -54,17 +61,6 @@ async fn dead_letters(leader: &Arc<Leader>, count: usize) {
     while left > 0 {
         let claim = a_claim(&name, "work", 100, Millis::secs(1));
         let claimed = leader.claim(claim).await.expect("claimed");
-        let fail = |granted: &Granted| ReportItem {
-            action: ReportAction::Fail {
-                error: Vec::new(),
-                error_type: None,
-                retryable: true,
-                retry_in: None,
-                draw: 0,
-                truncated: false,
-            },
-            ..complete(granted)
-        };
         let items: Vec<_> = claimed.leases.iter().map(fail).collect();
         left -= items.len();
         leader.report(name.clone(), items).await.expect("reported");
@@ -79,7 +75,7 @@ async fn an_operation_survives_its_leaders_and_does_nothing_twice() {
         cluster.elect(0);
         let leader = cluster.leader().await;
         dead_letters(&leader, 260).await;
-        let id = begin(&leader, OperationAction::Replay, 1_000).await;
+        let id = begin(&leader, OperationAction::Replay, 1_000, Millis::ZERO).await;
         for next in [1, 2, 0, 1] {
             cluster.pass(40 + cluster.dice.below(120)).await;
             cluster.elect(next);
@@ -107,7 +103,7 @@ async fn an_operation_is_paced_and_paused_and_finds_nothing_new() {
     let leader = cluster.leader().await;
     let later = leader.now().plus(Millis::hours(1));
     submit(&leader, "work", later, 100).await;
-    let id = begin(&leader, OperationAction::Cancel, 10).await;
+    let id = begin(&leader, OperationAction::Cancel, 10, Millis::ZERO).await;
     submit(&leader, "work", later, 30).await;
     cluster.pass(4_000).await;
     let steer = async |to| {
@@ -127,4 +123,23 @@ async fn an_operation_is_paced_and_paused_and_finds_nothing_new() {
     assert_eq!((ended.done, ended.refused), (100, 0));
     let usage = cluster.replica().resident().usage[&TenantNo::DEFAULT];
     assert_eq!(usage.open, 30, "what came later is not touched");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ramp_begins_slowly_and_again_after_a_pause() {
+    let cluster = Cluster::one(8).await;
+    let leader = cluster.leader().await;
+    submit(&leader, "work", leader.now(), 2_500).await;
+    let operation = begin(&leader, OperationAction::Cancel, 100, Millis::secs(10)).await;
+    for _ in 0..2 {
+        // The areas under the ramp: 125, 375, then 500.
+        for expected in [100..135, 340..390, 480..520] {
+            let before = row(&cluster, operation).done;
+            cluster.pass(5_000).await;
+            let done = row(&cluster, operation).done - before;
+            assert!(expected.contains(&done), "{done}, not {expected:?}");
+        }
+        let steer = |to| envelope(SteerOperation { operation, to }.into());
+        carry_out(&leader, [Steer::Pause, Steer::Resume].map(steer)).await;
+    }
 }

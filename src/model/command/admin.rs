@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::access::TokenSpec;
+use crate::brake::{BrakeScope, BrakeSpec};
 use crate::command::Expect;
 use crate::due::Level;
 use crate::policy::{PauseInfo, RateLimit};
@@ -28,6 +29,8 @@ pub enum AdminCommand {
     DeleteQueue(DeleteQueue),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
+    /// Sets or removes a brake.
+    PutBrake(Box<PutBrake>),
     /// Pauses or resumes the cluster, a tenant, a queue or a kind.
     SetPause(SetPause),
     /// Sets the zone data release in use, or the index base.
@@ -111,6 +114,15 @@ pub struct PutKey {
     pub max_leased: Option<u32>,
     /// Grants per span.
     pub rate: Option<RateLimit>,
+}
+
+/// Sets or removes a brake. One that is not released stays so under a new definition, and begins again with probes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutBrake {
+    /// What it watches; a queue or tenant must exist.
+    pub scope: BrakeScope,
+    /// `None` removes it.
+    pub spec: Option<BrakeSpec>,
 }
 
 /// What a pause holds.

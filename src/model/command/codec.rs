@@ -227,6 +227,7 @@ macro_rules! commands {
             12, 1: Admin(AdminCommand::PutToken(PutToken)), |_| 1;
             13, 1: Admin(AdminCommand::RevokeToken(RevokeToken)), |_| 1;
             14, 1: Admin(AdminCommand::NoteAccess(NoteAccess)), |c| 1 + c.used.len() + c.denied.len();
+            18, 1: Admin(AdminCommand::PutBrake(PutBrake)), |_| 1;
             20, 1: Schedule(ScheduleCommand::Put(PutSchedule)), |_| 1;
             21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule)), |_| 1;
             22, 1: Schedule(ScheduleCommand::Pause(PauseSchedule)), |_| 1;
@@ -234,7 +235,8 @@ macro_rules! commands {
             24, 1: Schedule(ScheduleCommand::Trigger(TriggerSchedule)), |_| 1;
             25, 1: Schedule(ScheduleCommand::Fire(FireOccurrences)), |c| 1 + c.steps.len();
             26, 1: Schedule(ScheduleCommand::Remove(RemoveSchedule)), |_| 1;
-            40, 1: Execution(ExecutionCommand::Submit(SubmitExecution)), |_| 1;
+            40, 1: Execution(ExecutionCommand::Submit(SubmitExecution)),
+                |c| match &c.after { Some(after) => 1 + after.executions.len(), None => 1 };
             41, 1: Execution(ExecutionCommand::Cancel(CancelExecution)), |_| 1;
             42, 1: Execution(ExecutionCommand::Delete(DeleteExecution)), |_| 1;
             43, 1: Execution(ExecutionCommand::ProcessDue(ProcessDue)), |c| c.items.len();

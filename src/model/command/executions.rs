@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::after::After;
 use crate::command::Expect;
 use crate::due::DueEntry;
 use crate::schedule::JobTemplate;
@@ -59,6 +60,8 @@ pub struct SubmitExecution {
     pub fingerprint: u64,
     /// The dead letter that it runs again.
     pub replay_of: Option<ExecutionId>,
+    /// Executions that must end first.
+    pub after: Option<After>,
 }
 
 /// Cancels an execution.
@@ -93,7 +96,7 @@ pub struct ReplayExecution {
     pub tenant: TenantId,
     /// The dead letter.
     pub id: ExecutionId,
-    /// Once more, although it was replayed.
+    /// Once more, although it was replayed; and at once, although it never ran for the sake of a dependency.
     pub force: bool,
     /// W3C trace context of the caller.
     pub traceparent: Option<String>,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::command::Expect;
 use crate::command::executions::{CancelExecution, DeleteExecution, ReplayExecution};
 use crate::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
 use crate::operation::{OperationId, OperationSpec};
@@ -87,6 +88,19 @@ pub enum OperationItem {
     Delete(DeleteSchedule),
     /// Runs a past nominal time.
     Backfill(BackfillOccurrence),
+    /// Changes settings of a schedule.
+    Update(UpdateSchedule),
+}
+
+/// Gives a schedule the changes of the operation whose item it is; they are not repeated in each.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateSchedule {
+    /// Owner.
+    pub tenant: TenantId,
+    /// Its name.
+    pub id: ScheduleId,
+    /// What must hold.
+    pub expect: Expect,
 }
 
 /// Creates an execution for a nominal time of the past, beside the schedule's cursor. While its policy wants it to wait for others,
@@ -115,6 +129,7 @@ impl OperationItem {
             | Self::Cancel(CancelExecution { id, .. }) => id.as_str(),
             Self::Pause(PauseSchedule { id, .. })
             | Self::Resume(ResumeSchedule { id, .. })
+            | Self::Update(UpdateSchedule { id, .. })
             | Self::Delete(DeleteSchedule { id, .. }) => id.as_str(),
             Self::Backfill(item) => return item.nominal_at.millis().to_be_bytes().to_vec(),
         };

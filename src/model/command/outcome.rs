@@ -161,6 +161,8 @@ pub enum GrantRefusal {
     NotAllowed,
     /// This entry granted an execution of the same id in another tenant: one of the next will do.
     Namesake,
+    /// A brake lets no more through just now.
+    Braked,
 }
 
 /// The answer to one item of a report.
@@ -265,6 +267,16 @@ pub enum Refusal {
     OperationNotFound,
     /// The operation has ended.
     OperationEnded,
+    /// An execution to run after is not known.
+    DependencyNotFound {
+        /// This one.
+        execution: ExecutionId,
+    },
+    /// An execution to run after has not ended as it must.
+    DependencyUnmet {
+        /// This one.
+        blocker: ExecutionId,
+    },
 }
 
 /// A quota.
@@ -288,6 +300,10 @@ pub enum Quota {
     Tokens,
     /// Operations of a tenant that are under way.
     Operations,
+    /// Executions that wait for one execution.
+    Dependents,
+    /// Brakes in the cluster.
+    Brakes,
 }
 
 impl Quota {
@@ -304,6 +320,8 @@ impl Quota {
             Self::PausedKinds => "paused_kinds_max",
             Self::Tokens => "tokens_max",
             Self::Operations => "operations_max",
+            Self::Dependents => "dependents_max",
+            Self::Brakes => "brakes_max",
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::resident::QueueTotals;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo, TokenId};
 use punctual_model::access::Token;
+use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::operation::{Operation, OperationId};
@@ -35,6 +36,7 @@ pub(super) struct Dirty {
     deleted_queues: BTreeSet<QueueNo>,
     tokens: BTreeSet<TokenId>,
     operations: BTreeSet<OperationId>,
+    brakes: BTreeSet<BrakeScope>,
     counts: BTreeSet<(QueueNo, TenantNo)>,
     keys: BTreeSet<(TenantNo, String)>,
 }
@@ -108,6 +110,7 @@ impl Context<'_> {
             return;
         };
         self.state.queue_numbers.remove(&row.id);
+        self.remove_brake(&BrakeScope::Queue(row.id.clone()));
         let left = DeletedQueue {
             id: row.id,
             deleted_at: self.now,
@@ -131,6 +134,19 @@ impl Context<'_> {
     pub fn remove_token(&mut self, id: &TokenId) {
         self.dirty.tokens.insert(id.clone());
         self.state.remove_token(id);
+    }
+
+    /// Writes a brake.
+    pub fn put_brake(&mut self, row: Brake) {
+        self.dirty.brakes.insert(row.scope.clone());
+        self.state.brakes.insert(row.scope.clone(), row);
+    }
+
+    /// Removes a brake, if there is one.
+    pub fn remove_brake(&mut self, scope: &BrakeScope) {
+        if let Some(row) = self.state.brakes.remove(scope) {
+            self.dirty.brakes.insert(row.scope);
+        }
     }
 
     /// Writes an operation.
@@ -217,6 +233,10 @@ impl Context<'_> {
         for id in dirty.tokens {
             let row = self.state.tokens.get(&id);
             write_or_delete(&mut self.txn, keys::token(&id), row)?;
+        }
+        for scope in dirty.brakes {
+            let row = self.state.brakes.get(&scope);
+            write_or_delete(&mut self.txn, keys::brake(&scope), row)?;
         }
         for id in dirty.operations {
             let row = self.state.operations.get(&id);

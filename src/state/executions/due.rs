@@ -2,6 +2,7 @@
 
 use crate::apply::{Apply, Verdict};
 use crate::context::{Context, Counted};
+use crate::dependencies;
 use crate::finishing::{self, Final};
 use crate::notices::alarm;
 use crate::prefetch::Rows;
@@ -67,7 +68,10 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
             finishing::finish(context, execution, not_started())?;
         }
         (ExecutionState::Waiting | ExecutionState::BackingOff, DueKind::Execution) => {
-            ripen(context, execution)?;
+            match dependencies::unmet(&execution) {
+                Some(end) => finishing::finish(context, execution, end)?,
+                None => ripen(context, execution)?,
+            }
         }
         (ExecutionState::Ready, DueKind::StartDeadline) => {
             let end = match execution.started_at {

@@ -4,6 +4,7 @@ use super::submit::submitted;
 use super::{NewExecution, create};
 use crate::apply::{Apply, Verdict};
 use crate::context::Context;
+use crate::dependencies;
 use crate::firing::overlap;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
@@ -56,7 +57,7 @@ impl Apply for ReplayExecution {
         if let Err(refusal) = may_run_again(context, &done.execution, schedule.as_ref())? {
             return Ok(Err(refusal));
         }
-        let execution = match run_again(context, &done, self.traceparent.clone())? {
+        let execution = match run_again(context, &done, self)? {
             Ok(execution) => execution,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -117,11 +118,16 @@ fn may_run_again(
 fn run_again(
     context: &mut Context<'_>,
     done: &FinalExecution,
-    traceparent: Option<String>,
+    command: &ReplayExecution,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
     let dead = &done.execution;
     let Some(queue) = context.state.queue_name(dead.queue).cloned() else {
         return Ok(Err(Refusal::QueueNotFound));
+    };
+    let awaited = match dependencies::look_up_again(context, dead)? {
+        _ if command.force => None,
+        Ok(awaited) => awaited,
+        Err(refusal) => return Ok(Err(refusal)),
     };
     let mut template = dead.template.clone();
     if context.operation.is_some() && dead.operation.is_none() {
@@ -137,10 +143,11 @@ fn run_again(
         template,
         due_at: context.now,
         unique_key: dead.unique_key.clone(),
-        traceparent,
+        traceparent: command.traceparent.clone(),
         fingerprint: 0,
         replay_of: Some(dead.id.clone()),
         buffered: false,
+        awaited,
     };
     create(context, new)
 }

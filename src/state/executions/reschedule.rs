@@ -44,6 +44,14 @@ impl Apply for RescheduleExecution {
         if let Err(refusal) = checks::expect(self.expect, Some(execution.revision)) {
             return Ok(Err(refusal));
         }
+        if let Some(blocker) = execution
+            .awaited
+            .as_ref()
+            .and_then(|a| a.blocker())
+            .cloned()
+        {
+            return Ok(Err(Refusal::DependencyUnmet { blocker }));
+        }
         if execution.buffered {
             let blocker = overlap::blocker_of(context, &execution)?;
             return Ok(Err(Refusal::Overlap { blocker }));

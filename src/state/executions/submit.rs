@@ -5,12 +5,12 @@ use crate::apply::{Apply, Verdict};
 use crate::context::Context;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
-use crate::{cancel, history};
+use crate::{cancel, dependencies, history};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::command::executions::{OnConflict, SubmitExecution};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
-use punctual_model::execution::{Cause, Execution};
+use punctual_model::execution::{Cause, Execution, ExecutionState};
 use punctual_model::history::{ChosenId, UniqueHolder};
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, keys};
@@ -28,6 +28,9 @@ impl Apply for SubmitExecution {
         };
         if let Some(id) = &self.id {
             rows.add(Family::Keys, keys::pointer(id, tenant));
+        }
+        for id in self.after.iter().flat_map(|after| &after.executions) {
+            rows.execution(tenant, id);
         }
         if let Some(unique) = &self.unique {
             rows.add(Family::Keys, keys::unique(tenant, &unique.key));
@@ -57,8 +60,15 @@ impl Apply for SubmitExecution {
         if let Err(refusal) = room_for(context, tenant, queue, replaced.as_ref()) {
             return Ok(Err(refusal));
         }
+        let mut awaited = match dependencies::look_up(context, tenant, self.after.as_ref())? {
+            Ok(awaited) => awaited,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
         let written = match replaced {
             Some(holder) => {
+                if let Some(awaited) = &mut awaited {
+                    awaited.note(&holder.id, ExecutionState::Cancelled);
+                }
                 cancel::withdraw(context, holder)?;
                 Written::Replaced
             }
@@ -71,6 +81,7 @@ impl Apply for SubmitExecution {
             occurrence: None,
             cause: match self.replay_of {
                 Some(_) => Cause::Replay,
+                None if awaited.is_some() => Cause::Dependency,
                 None => Cause::Submitted,
             },
             template: self.template.clone(),
@@ -80,6 +91,7 @@ impl Apply for SubmitExecution {
             fingerprint: self.fingerprint,
             replay_of: self.replay_of.clone(),
             buffered: false,
+            awaited,
         };
         // The room was found above, and nothing has taken it since.
         Ok(create(context, new)?.map(|id| submitted(written, tenant, id)))

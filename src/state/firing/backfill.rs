@@ -62,6 +62,7 @@ impl Apply for BackfillOccurrence {
             fingerprint: 0,
             replay_of: None,
             buffered: false,
+            awaited: None,
         };
         let execution = match executions::create(context, new)? {
             Ok(execution) => execution,

@@ -109,6 +109,7 @@ fn create(
         fingerprint: 0,
         replay_of: None,
         buffered,
+        awaited: None,
     };
     match executions::create(context, new)? {
         Ok(execution) => {

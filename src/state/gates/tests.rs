@@ -6,6 +6,7 @@ use super::*;
 use crate::testkit::*;
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Millis;
+use punctual_model::brake::BrakeSpec;
 use punctual_model::command::Expect;
 use punctual_model::command::admin::{AdminCommand, PauseScope, PutKey};
 use punctual_model::command::outcome::{GrantRefusal, GrantResult, Outcome};
@@ -55,7 +56,12 @@ fn stir(world: &mut World, dice: &mut Dice) {
     let until = dice.one_in(2).then(|| world.now.plus(Millis::secs(2)));
     let pause = dice.one_in(4).then(|| a_pause(until));
     let limit = dice.limit();
-    match dice.below(8) {
+    let brake = dice.one_in(3).then(|| BrakeSpec {
+        is_manual: true,
+        probe_every: Millis::secs(2),
+        ..BrakeSpec::default()
+    });
+    match dice.below(11) {
         0 => drop(world.set_pause(PauseScope::Cluster, pause)),
         1 => drop(world.set_pause(PauseScope::Tenant(TenantId::default_tenant()), pause)),
         2 => drop(world.set_pause(PauseScope::Queue(QueueId::default_queue()), pause)),
@@ -77,6 +83,12 @@ fn stir(world: &mut World, dice: &mut Dice) {
                 ..TenantSpec::default()
             };
             world.put_tenant("default", spec, Expect::Any);
+        }
+        7 => drop(world.put_brake(BrakeScope::Queue(QueueId::default_queue()), brake)),
+        8 => drop(world.put_brake(BrakeScope::Kind(template().kind), brake)),
+        9 => {
+            let (tenant, key) = (TenantId::default_tenant(), "k".into());
+            world.put_brake(BrakeScope::Key { tenant, key }, brake);
         }
         _ => {
             let max_leased = limit.and_then(|limit| u32::try_from(limit).ok());
@@ -100,7 +112,7 @@ fn fits(gate: Gate, why: GrantRefusal) -> bool {
 #[test]
 fn a_grant_is_refused_exactly_when_a_gate_holds_and_for_that_reason() {
     let (mut granted, mut met) = (0, BTreeSet::new());
-    for seed in 0..25 {
+    for seed in 0..40 {
         let mut dice = Dice(seed);
         let mut world = World::new();
         world.raise_level(2);

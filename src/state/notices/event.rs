@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp, duration};
+use punctual_model::brake::BrakeScope;
 use punctual_model::execution::{AttemptOutcome, Execution, ExecutionState, FinalExecution};
 use punctual_model::notice::{NoticeEvent, Notify};
 use punctual_model::schedule::{Schedule, SkipRecord};
@@ -22,6 +23,8 @@ pub(crate) enum Subject<'a> {
     Execution(&'a Execution),
     /// A schedule.
     Schedule(&'a Schedule),
+    /// A brake, with the tenant that gets its notices.
+    Brake(TenantNo, &'a BrakeScope),
 }
 
 impl Subject<'_> {
@@ -29,6 +32,7 @@ impl Subject<'_> {
         match self {
             Self::Execution(execution) => execution.tenant,
             Self::Schedule(schedule) => schedule.tenant,
+            Self::Brake(tenant, _) => tenant,
         }
     }
 
@@ -38,6 +42,7 @@ impl Subject<'_> {
                 execution.occurrence.as_ref().map(|o| o.schedule.as_str())
             }
             Self::Schedule(schedule) => Some(schedule.id.as_str()),
+            Self::Brake(..) => None,
         }
     }
 }
@@ -63,6 +68,15 @@ pub(crate) enum News<'a> {
         /// It does not run because it is paused.
         is_paused: bool,
     },
+    /// A brake has engaged.
+    Engaged {
+        /// Attempts that failed.
+        failed: u32,
+        /// Among so many.
+        of: u32,
+    },
+    /// A brake has opened all the way.
+    Released,
 }
 
 /// The event, as programs read it. A field that says nothing is left out.
@@ -76,6 +90,8 @@ struct Event<'a> {
     schedule_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     execution_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    brake: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     nominal_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,9 +127,14 @@ pub(crate) fn payload(
         (_, Some(schedule)) => schedule.to_owned(),
         (Subject::Execution(row), None) => format!("execution {} ({})", row.id, row.template.kind),
         (Subject::Schedule(row), None) => row.id.to_string(),
+        (Subject::Brake(_, scope), None) => {
+            told.brake = Some(scope.to_string());
+            format!("the brake of {scope}")
+        }
     };
     let owner = match tenant {
         "default" => String::new(),
+        _ if told.brake.is_some() => String::new(),
         tenant => format!("{tenant}/"),
     };
     let more = match left_out {
@@ -130,6 +151,11 @@ pub(crate) fn payload(
 fn happened<'a>(told: &mut Event<'a>, news: &News<'a>) -> String {
     match news {
         News::Ended(done) => ended(told, done),
+        News::Engaged { failed, of } => {
+            told.count = Some(u64::from(*failed));
+            format!("has engaged: {failed} of the last {of} attempts failed")
+        }
+        News::Released => "is released".to_owned(),
         News::Skipped(record) => {
             told.nominal_at = Some(record.from.to_string());
             told.reason = Some(record.reason.as_str());

@@ -29,6 +29,8 @@ fn begin_with(world: &mut World, action: OperationAction, canary: u32) -> Operat
             max_failed: 50,
             mode: CancelMode::Request,
             range: None,
+            ramp: Millis::ZERO,
+            changes: None,
         },
         matched: 3,
         at_least: false,

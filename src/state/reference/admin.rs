@@ -3,6 +3,7 @@
 use super::{Answer, CLASS_HOURS, HOUR, Limits, Model, class_bucket, demand, half_days};
 use punctual_base::ids::{QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::brake::BrakeScope;
 use punctual_model::command::Actor;
 use punctual_model::command::admin::{
     AdminCommand, AdvanceRetention, PauseScope, PutKey, PutQueue, PutSettings, PutTenant, SetPause,
@@ -44,6 +45,7 @@ impl Model {
             AdminCommand::PutQueue(c) => self.put_queue(c),
             AdminCommand::DeleteQueue(c) => self.delete_queue(&c.queue, c.expect),
             AdminCommand::PutKey(c) => self.put_key(c),
+            AdminCommand::PutBrake(c) => self.put_brake(c),
             AdminCommand::SetPause(c) => self.set_pause(c),
             AdminCommand::PutSettings(c) => self.put_settings(c),
             AdminCommand::PutToken(c) => self.put_token(c),
@@ -166,6 +168,7 @@ impl Model {
             return Err(Refusal::QueueInUse { open: open as u64 });
         }
         self.queues.remove(&no);
+        self.brakes.remove(&BrakeScope::Queue(id.clone()));
         let left = DeletedQueue {
             id: id.clone(),
             deleted_at: self.now,

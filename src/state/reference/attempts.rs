@@ -71,7 +71,7 @@ impl Model {
         }
         let delay = match ending.retry_in {
             Some(own) => own.min(retry.max_backoff),
-            None => backoff(retry, row.attempts_started, ending.draw),
+            None => backoff(retry, row.attempts_started + row.spared, ending.draw),
         };
         if let (Some(max), Some(from)) = (retry.max_elapsed, row.started_at)
             && self.now.plus(delay) > from.plus(max)

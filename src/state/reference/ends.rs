@@ -125,6 +125,7 @@ impl Model {
         }
         self.history
             .insert(key, Record::Final(Box::new(done.clone())));
+        self.tell_dependents(&done.execution);
         (done, (class, bucket))
     }
 

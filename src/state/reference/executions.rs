@@ -3,6 +3,8 @@
 use super::{Answer, Chosen, Model, Open, timer};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
+use punctual_model::after::{Awaited, Otherwise, Verdict};
+use punctual_model::brake::BrakeScope;
 use punctual_model::command::executions::{
     CancelExecution, CancelMode, DeleteExecution, OnConflict, ProcessDue, SubmitExecution,
 };
@@ -32,6 +34,7 @@ pub(super) struct New {
     pub(super) fingerprint: u64,
     pub(super) replay_of: Option<ExecutionId>,
     pub(super) buffered: bool,
+    pub(super) awaited: Option<Box<Awaited>>,
 }
 
 impl Default for New {
@@ -59,6 +62,7 @@ impl Default for New {
             fingerprint: 0,
             replay_of: None,
             buffered: false,
+            awaited: None,
         }
     }
 }
@@ -109,6 +113,9 @@ impl Model {
             revision: self.revision(),
             buffered: new.buffered,
             operation: self.operation,
+            awaited: new.awaited,
+            dependents: Vec::new(),
+            spared: 0,
         };
         self.note(self.operation, |tally| tally.made += 1);
         let mut body = None;
@@ -126,6 +133,7 @@ impl Model {
             };
             self.chosen.insert(name.clone(), chosen);
         }
+        self.enter_dependent(&row);
         self.put_in_place(&mut row);
         let open = Open {
             row,
@@ -139,7 +147,9 @@ impl Model {
     /// Where one that was never leased waits.
     pub(super) fn put_in_place(&self, row: &mut Execution) {
         let start = row.template.timeouts.start;
-        if row.buffered {
+        if row.verdict() != Verdict::Met {
+            row.due_key = (row.verdict() == Verdict::Unmet).then(|| timer(self.now, self.now));
+        } else if row.buffered {
             row.due_key = start.map(|start| timer(self.now, row.due_at.plus(start)));
         } else if row.due_at > self.now {
             row.due_key = Some(timer(self.now, row.due_at));
@@ -219,8 +229,12 @@ impl Model {
         };
         self.may_put_into(&command.tenant, &command.queue)?;
         self.room(tenant, self.queue(&command.queue), leaving.as_ref())?;
+        let mut awaited = self.awaited(tenant, command.after.clone())?;
         let written = match &leaving {
             Some(name) => {
+                if let Some(awaited) = &mut awaited {
+                    awaited.note(&self.open[name].row.id, ExecutionState::Cancelled);
+                }
                 self.cancel_waiting(name);
                 Written::Replaced
             }
@@ -233,10 +247,10 @@ impl Model {
             queue,
             id: command.id.clone(),
             occurrence: None,
-            cause: if replay {
-                Cause::Replay
-            } else {
-                Cause::Submitted
+            cause: match (replay, &awaited) {
+                (true, _) => Cause::Replay,
+                (_, Some(_)) => Cause::Dependency,
+                _ => Cause::Submitted,
             },
             template: command.template.clone(),
             due_at: command.due_at,
@@ -245,6 +259,7 @@ impl Model {
             fingerprint: command.fingerprint,
             replay_of: command.replay_of.clone(),
             buffered: false,
+            awaited,
         })?;
         answer(written, id)
     }
@@ -350,6 +365,10 @@ impl Model {
         self.holds(queue.paused.as_ref())
             || self.holds(self.cluster.paused_kinds.get(&row.template.kind))
             || !self.is_allowed(row.tenant.0, row.queue.0)
+            || matches!(
+                self.pass_brakes(row),
+                Err(BrakeScope::Queue(_) | BrakeScope::Kind(_))
+            )
             || queue.spec.max_leased.is_some_and(|max| leased >= max)
     }
 
@@ -370,7 +389,13 @@ impl Model {
             let is_over = total_deadline(&open.row).is_some_and(|at| at <= self.now);
             match (open.row.state, entry.kind) {
                 (ExecutionState::Waiting | ExecutionState::BackingOff, DueKind::Execution) => {
-                    if open.row.buffered {
+                    if open.row.verdict() == Verdict::Unmet {
+                        let state = match open.row.awaited.expect("it waited").after.otherwise {
+                            Otherwise::Cancel => ExecutionState::Cancelled,
+                            Otherwise::DeadLetter => ExecutionState::DeadLettered,
+                        };
+                        self.finish(&name, state, FinalReason::DependencyUnmet);
+                    } else if open.row.buffered {
                         self.finish(&name, ExecutionState::Expired, FinalReason::StartTimeout);
                     } else if is_over {
                         self.finish(

@@ -4,9 +4,10 @@
 use super::Model;
 use punctual_base::ids::{Kind, QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::brake::{BrakeScope, BrakeSpec};
 use punctual_model::command::admin::{
-    AdminCommand, AdvanceRetention, AdvanceWatermarks, DeleteQueue, PauseScope, PutKey, PutQueue,
-    PutSettings, PutTenant, RaiseLevel, SetPause, TakeOffice,
+    AdminCommand, AdvanceRetention, AdvanceWatermarks, DeleteQueue, PauseScope, PutBrake, PutKey,
+    PutQueue, PutSettings, PutTenant, RaiseLevel, SetPause, TakeOffice,
 };
 use punctual_model::command::{Actor, Batch, Command, Envelope, Expect, Idempotency};
 use punctual_model::due::{DueEntry, Level};
@@ -102,6 +103,26 @@ pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     }
 }
 
+/// The next entry of a history in which little else happens than work under brakes. Ordinary histories have too few attempts
+/// for a brake to open.
+pub(super) fn braked_batch(model: &Model, dice: &mut Dice) -> Batch {
+    if model.now == Timestamp::EPOCH {
+        return batch(model, dice);
+    }
+    let one = |_| {
+        Envelope::leader(match dice.below(4) {
+            _ if model.brakes.len() < 2 => put_brake(dice).into(),
+            0 if model.open.len() < 30 => Command::Execution(work::execution(model, dice)),
+            _ => Command::Lease(work::lease(model, dice)),
+        })
+    };
+    Batch {
+        proposed_at: model.now.plus(Millis(700)),
+        term: model.cluster.office_term,
+        commands: (0..10).map(one).collect(),
+    }
+}
+
 fn envelope(command: Command, now: Timestamp, dice: &mut Dice) -> Envelope {
     let actor = match dice.below(3) {
         0 => Actor::Leader,
@@ -127,7 +148,8 @@ fn envelope(command: Command, now: Timestamp, dice: &mut Dice) -> Envelope {
 }
 
 fn command(model: &Model, dice: &mut Dice) -> Command {
-    match dice.below(100) {
+    match dice.below(103) {
+        100.. => put_brake(dice).into(),
         0..=13 => Command::Admin(admin(model, dice)),
         14..=44 => Command::Schedule(schedules::command(model, dice)),
         45..=66 => Command::Execution(work::execution(model, dice)),
@@ -307,4 +329,24 @@ fn set_pause(model: &Model, dice: &mut Dice) -> AdminCommand {
         until: dice.maybe(|dice| model.now.plus(Millis(*dice.pick(&[0, 5_000, 70_000])))),
     });
     AdminCommand::SetPause(SetPause { scope, pause })
+}
+
+fn put_brake(dice: &mut Dice) -> PutBrake {
+    let scope = match dice.below(3) {
+        0 => BrakeScope::Queue(queue(dice)),
+        1 => BrakeScope::Kind(kind(dice)),
+        _ => BrakeScope::Key {
+            tenant: tenant(dice),
+            key: key(dice),
+        },
+    };
+    let spec = (!dice.once_in(6)).then(|| BrakeSpec {
+        is_manual: dice.once_in(4),
+        max_failed: *dice.pick(&[0, 0, 50]),
+        window: *dice.pick(&[1, 2, 64]),
+        probe_every: Millis(*dice.pick(&[1_000, 30_000])),
+        ramp: Millis(*dice.pick(&[0, 60_000])),
+        notify: dice.maybe(work::notify),
+    });
+    PutBrake { scope, spec }
 }

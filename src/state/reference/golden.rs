@@ -19,6 +19,7 @@ use crate::machine::Machine;
 use crate::replica::Replica;
 use crate::testkit::rows;
 use punctual_model::access::Token;
+use punctual_model::brake::Brake;
 use punctual_model::cluster::AppliedRow;
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
@@ -93,7 +94,7 @@ macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
-            ChosenId UniqueHolder DeletedQueue Token DeadGroup Operation)
+            ChosenId UniqueHolder DeletedQueue Brake Token DeadGroup Operation)
     };
     (@ $kind:expr, $row:ident => $do:expr, $($type:ident)*) => {
         match $kind {

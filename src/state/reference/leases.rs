@@ -184,6 +184,15 @@ impl Model {
         if tenant.spec.max_leased.is_some_and(|max| of_tenant >= max) {
             return Err(GrantRefusal::TenantFull);
         }
+        let brakes = self.pass_brakes(row).map_err(|_| GrantRefusal::Braked)?;
+        self.spend_rates(row, name)?;
+        self.brakes
+            .extend(brakes.into_iter().map(|brake| (brake.scope.clone(), brake)));
+        Ok(())
+    }
+
+    fn spend_rates(&mut self, row: &Execution, name: Option<Name>) -> Result<(), GrantRefusal> {
+        let (queue, tenant) = (&self.queues[&row.queue.0], &self.tenants[&row.tenant.0]);
         let limits = name.and_then(|name| self.limits.get(&name).map(|l| (name, l.clone())));
         let rates = [
             (queue.spec.rate, queue.rate_tat_ns),
@@ -427,12 +436,16 @@ impl Model {
         Outcome::Processed { done }
     }
 
-    pub(super) fn end_lease(&mut self, name: &Name, ending: Ending) -> Followed {
-        let open = self.open.get_mut(name).expect("open");
-        let lease = open.lease.take().expect("leased");
-        let mut row = open.row.clone();
+    /// Takes its lease away and counts it.
+    fn count_lease(&mut self, name: &Name, ending: &Ending) -> (Execution, Lease, Next) {
+        let open = self.open[name].clone();
+        let (mut row, lease) = (open.row, open.lease.expect("leased"));
+        let is_spared = self.tell_brakes(&row, lease.granted_at, ending);
+        self.open.get_mut(name).expect("open").lease = None;
         let was_new = row.attempts_started == 0;
         settle(&mut row, &lease, ending.outcome);
+        row.attempts_started -= u32::from(is_spared);
+        row.spared += u32::from(is_spared);
         if was_new && row.attempts_started > 0 {
             self.note(row.operation, |tally| {
                 tally.tried += 1;
@@ -442,7 +455,15 @@ impl Model {
                 };
             });
         }
-        let next = self.next(&row, &ending);
+        let next = match self.next(&row, ending) {
+            Next::Again(state, delay) if is_spared => Next::Again(state, delay.max(Millis(1))),
+            next => next,
+        };
+        (row, lease, next)
+    }
+
+    pub(super) fn end_lease(&mut self, name: &Name, ending: Ending) -> Followed {
+        let (mut row, lease, next) = self.count_lease(name, &ending);
         if row.attempts.len() == 20 {
             row.attempts.remove(1);
         }

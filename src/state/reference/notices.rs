@@ -60,7 +60,7 @@ impl Model {
         }
     }
 
-    fn give_notice(
+    pub(super) fn give_notice(
         &mut self,
         notify: &Notify,
         (event, subject, news): (NoticeEvent, Subject<'_>, &News<'_>),

@@ -12,6 +12,7 @@ use crate::testkit::rows;
 use punctual_base::ids::{OperationId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
+use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
@@ -40,6 +41,7 @@ pub(super) struct Observed {
     counts: BTreeMap<(u32, u32), LineCounts>,
     usage: BTreeMap<u32, TenantUsage>,
     keys: Named<KeyState>,
+    brakes: BTreeMap<BrakeScope, Brake>,
     schedules: Named<(Schedule, ScheduleStatus)>,
     former: BTreeMap<(u32, String, u64, u64), Schedule>,
     executions: Named<Execution>,
@@ -67,6 +69,7 @@ impl Observed {
                 &other.deleted_queues,
             ),
             differ_in("tokens", &self.tokens, &other.tokens),
+            differ_in("brakes", &self.brakes, &other.brakes),
             differ_in("operations", &self.operations, &other.operations),
             differ_in("schedules", &self.schedules, &other.schedules),
             differ_in("earlier definitions", &self.former, &other.former),
@@ -116,6 +119,7 @@ pub(super) fn of_model(model: &Model) -> Observed {
         queues: model.queues.clone(),
         deleted_queues: model.deleted_queues.clone(),
         tokens: model.tokens.clone(),
+        brakes: model.brakes.clone(),
         operations: model.operations.clone(),
         chosen: model.chosen.clone(),
         history: model.history.clone(),
@@ -258,6 +262,7 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
     let mut seen = Observed {
         now: state.applied.now,
         cluster: state.cluster.clone(),
+        brakes: state.brakes.clone(),
         tenants: state
             .tenants
             .iter()

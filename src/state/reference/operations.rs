@@ -6,9 +6,10 @@ use punctual_base::ids::{OperationId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::command::operations::{
     BackfillOccurrence, CreateOperation, OperationCommand, OperationItem, Steer, SteerOperation,
-    StepOperation,
+    StepOperation, UpdateSchedule,
 };
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
+use punctual_model::command::schedules::{Plan, PutSchedule, Seen};
 use punctual_model::execution::{Cause, OccurrenceRef};
 use punctual_model::operation::{Operation, OperationState, Tally};
 use punctual_model::policy::{Overlap, PauseInfo};
@@ -67,6 +68,7 @@ impl Model {
             waits_for: None,
             executions: Tally::default(),
             resumed_from: Tally::default(),
+            resumed_at: None,
         };
         self.operations.insert(id, row);
         self.audit_operation("create", id);
@@ -122,6 +124,7 @@ impl Model {
             Steer::Resume => {
                 row.state = OperationState::Running;
                 row.resumed_from = row.executions;
+                row.resumed_at = Some(self.now);
                 "resume"
             }
             Steer::Abort => {
@@ -200,7 +203,47 @@ impl Model {
             OperationItem::Resume(c) => self.resume(c),
             OperationItem::Delete(c) => self.delete_schedule(c),
             OperationItem::Backfill(c) => self.backfill(c),
+            OperationItem::Update(c) => self.update(c),
         }
+    }
+
+    fn update(&mut self, command: &UpdateSchedule) -> Answer {
+        let operation = &self.operations[&self.operation.expect("in a step")];
+        let changes = operation
+            .spec
+            .changes
+            .clone()
+            .ok_or(Refusal::OperationNotFound)?;
+        let name = (self.tenant(&command.tenant)?, command.id.to_string());
+        let super::Planned {
+            mut row, status, ..
+        } = self
+            .schedules
+            .get(&name)
+            .cloned()
+            .ok_or(Refusal::ScheduleNotFound)?;
+        let template = &mut row.spec.template;
+        template.priority = changes.priority.unwrap_or(template.priority);
+        template.retry = changes.retry.unwrap_or(template.retry.clone());
+        template.timeouts = changes.timeouts.unwrap_or(template.timeouts);
+        let (cursor, next) = (status.cursor, status.next);
+        self.put(&PutSchedule {
+            tenant: command.tenant.clone(),
+            id: row.id,
+            queue: changes
+                .queue
+                .unwrap_or(self.queues[&row.queue.0].id.clone()),
+            spec: row.spec,
+            plan: Plan { cursor, next },
+            seen: Some(Seen {
+                incarnation: row.incarnation,
+                generation: row.generation,
+                cursor,
+            }),
+            expect: command.expect,
+            dropped: Vec::new(),
+            kept: None,
+        })
     }
 
     fn backfill(&mut self, command: &BackfillOccurrence) -> Answer {

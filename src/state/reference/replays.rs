@@ -47,8 +47,13 @@ impl Model {
         if let (Some(_), None) = (self.operation, dead.operation) {
             template.priority -= template.priority.min(1);
         }
+        let awaited = match command.force {
+            true => None,
+            false => self.awaited_again(&dead)?,
+        };
         let new = New {
             tenant,
+            awaited,
             queue: self.queue_for(&queue),
             occurrence: dead.occurrence.clone(),
             cause: Cause::Replay,
@@ -116,6 +121,9 @@ impl Model {
         };
         let mut row = self.open[&name].row.clone();
         demand(command.expect, Some(row.revision))?;
+        if let Some(blocker) = row.awaited.as_ref().and_then(|a| a.blocker().cloned()) {
+            return Err(Refusal::DependencyUnmet { blocker });
+        }
         if row.buffered {
             let schedule = self.schedule_of(&row).expect("it waits for others of it");
             let blocker = self.schedules[&schedule].running()[0].clone();

@@ -152,11 +152,15 @@ const REACHED: &[&str] = &[
     "AttemptTimeout",
     "AttemptsExhausted",
     "BackingOff",
+    "Braked",
     "CancelRequested",
     "Cancelled",
     "Completed",
     "Created",
     "Deleted",
+    "Dependency",
+    "DependencyNotFound",
+    "DependencyUnmet",
     "Existing",
     "Expired",
     "Fired",
@@ -225,6 +229,35 @@ fn apply_does_what_the_model_does() {
             "never reached: {missed:?}; reached: {total:?}"
         );
     }
+}
+
+#[test]
+fn brakes_do_what_the_model_does() {
+    let (mut opening, mut spared) = (0, 0);
+    for seed in 0..30 {
+        let real = Real::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        for index in 1..=100 {
+            let batch = generate::braked_batch(&model, &mut dice);
+            step(&mut model, index, &batch, &real)
+                .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+            opening += model
+                .brakes
+                .values()
+                .filter_map(|brake| brake.slowed)
+                .filter(|slowed| slowed.step > 1)
+                .count();
+            spared += model
+                .open
+                .values()
+                .filter(|open| open.row.spared > 0)
+                .count();
+        }
+    }
+    assert!(
+        opening > 0 && spared > 0,
+        "{opening} opening, {spared} spared"
+    );
 }
 
 /// Deletes every schedule and cancels every execution.

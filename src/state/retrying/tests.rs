@@ -38,6 +38,9 @@ fn execution() -> Execution {
         revision: punctual_base::ids::Revision::default(),
         buffered: false,
         operation: None,
+        awaited: None,
+        dependents: Vec::new(),
+        spared: 0,
     }
 }
 

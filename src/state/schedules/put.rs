@@ -11,8 +11,9 @@ use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::Actor;
+use punctual_model::command::operations::UpdateSchedule;
 use punctual_model::command::outcome::{Quota, Refusal, Written};
-use punctual_model::command::schedules::{PutSchedule, STEPS_MAX, Step};
+use punctual_model::command::schedules::{Plan, PutSchedule, STEPS_MAX, Step};
 use punctual_model::execution::Cause;
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
@@ -64,6 +65,58 @@ impl Apply for PutSchedule {
             None => create(context, tenant, self),
             Some((schedule, status)) => replace(context, self, &schedule, status, &kept),
         }
+    }
+}
+
+/// A replacement that leaves the rule, and what is planned, as they are.
+impl Apply for UpdateSchedule {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        state.tenant_numbers.get(&self.tenant).copied()
+    }
+
+    fn reads(&self, rows: &mut Rows<'_>) {
+        rows.schedule(self.tenant(rows.state), &self.id);
+    }
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let operation = context
+            .operation
+            .and_then(|id| context.state.operations.get(&id));
+        let Some(changes) = operation.and_then(|row| row.spec.changes.clone()) else {
+            return Ok(Err(Refusal::OperationNotFound));
+        };
+        let Some(tenant) = self.tenant(context.state) else {
+            return Ok(Err(Refusal::TenantNotFound));
+        };
+        let Some((schedule, status)) = load(context, tenant, &self.id)? else {
+            return Ok(Err(Refusal::ScheduleNotFound));
+        };
+        let Some(queue) = changes
+            .queue
+            .or_else(|| context.state.queue_name(schedule.queue).cloned())
+        else {
+            return Ok(Err(Refusal::QueueNotFound));
+        };
+        let seen = Some(seen(&schedule, &status));
+        let mut spec = schedule.spec;
+        spec.template.priority = changes.priority.unwrap_or(spec.template.priority);
+        spec.template.retry = changes.retry.unwrap_or(spec.template.retry);
+        spec.template.timeouts = changes.timeouts.unwrap_or(spec.template.timeouts);
+        let put = PutSchedule {
+            tenant: self.tenant.clone(),
+            id: self.id.clone(),
+            queue,
+            spec,
+            plan: Plan {
+                cursor: status.cursor,
+                next: status.next,
+            },
+            seen,
+            expect: self.expect,
+            dropped: Vec::new(),
+            kept: None,
+        };
+        put.apply(context)
     }
 }
 

@@ -3,8 +3,10 @@
 use super::World;
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Timestamp;
+use punctual_model::brake::{BrakeScope, BrakeSpec};
 use punctual_model::command::admin::{
-    AdminCommand, DeleteQueue, PauseScope, PutKey, PutQueue, PutTenant, RaiseLevel, SetPause,
+    AdminCommand, DeleteQueue, PauseScope, PutBrake, PutKey, PutQueue, PutTenant, RaiseLevel,
+    SetPause,
 };
 use punctual_model::command::outcome::Outcome;
 use punctual_model::command::{Command, Expect};
@@ -54,6 +56,11 @@ impl World {
             spec,
             expect,
         }))
+    }
+
+    /// Sets or removes a brake.
+    pub(crate) fn put_brake(&mut self, scope: BrakeScope, spec: Option<BrakeSpec>) -> Outcome {
+        self.one(PutBrake { scope, spec }.into())
     }
 
     /// Deletes a queue.

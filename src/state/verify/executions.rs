@@ -5,6 +5,7 @@ use super::{Check, row_name};
 use crate::context::payload_len;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_model::after::Verdict;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
 use punctual_model::history::{ChosenId, UniqueHolder};
@@ -92,6 +93,7 @@ impl Check<'_> {
             self.waits_somewhere(execution)?;
         }
         self.side_rows(execution)?;
+        self.dependencies(execution)?;
         self.is_known(execution)
     }
 
@@ -154,10 +156,31 @@ impl Check<'_> {
             Some(entry) if !self.has_due(&entry)? => {
                 self.problem(name, format!("its due entry is missing: {entry:?}"));
             }
+            None if execution.verdict() == Verdict::Waits => {}
             None if execution.state != ExecutionState::Ready && !execution.buffered => {
                 self.problem(name, "nothing will wake it: it has no due entry");
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// One that may not run yet does not, and those that it waits for will tell it.
+    fn dependencies(&mut self, execution: &Execution) -> Result<(), Fault> {
+        let name = || name(execution);
+        if execution.verdict() != Verdict::Met && execution.state != ExecutionState::Waiting {
+            self.problem(name, "it does not wait for its dependencies");
+        }
+        let awaited = execution
+            .awaited
+            .iter()
+            .filter(|a| a.verdict() == Verdict::Waits);
+        for id in awaited.flat_map(|awaited| &awaited.open) {
+            let first: Option<Execution> =
+                self.read(Family::Live, &keys::execution(execution.tenant, id))?;
+            if first.is_none_or(|first| !first.dependents.contains(&execution.id)) {
+                self.problem(name, format!("it waits for {id}, which will not tell it"));
+            }
         }
         Ok(())
     }

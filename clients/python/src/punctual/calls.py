@@ -104,6 +104,7 @@ Backfill = TypedDict("Backfill", {
     "from": "Instant",
     "max_failed": "NotRequired[int | None]",
     "overlap": "NotRequired[Overlap | None]",
+    "ramp": "NotRequired[Span | None]",
     "rate": "NotRequired[int | None]",
     "reason": "NotRequired[str | None]",
     "to": "Instant",
@@ -125,6 +126,49 @@ class Backlog(TypedDict):
     """
     waiting: int
     """Executions that are due later."""
+
+
+class Brake(TypedDict):
+    """A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits."""
+
+    max_failed: NotRequired[int | None]
+    """It engages when more of the latest attempts than this have failed, in percent."""
+    mode: NotRequired[BrakeMode | None]
+    """`automatic`: by outcomes; `manual`: engaged until the mode is changed; `off`: there is none."""
+    notify: NotRequired[Notify | None]
+    """Who is told of `brake_engaged` and `brake_released`."""
+    probe_every: NotRequired[Span | None]
+    """From 1s to 1h."""
+    ramp: NotRequired[Span | None]
+    """From 0s to 1d."""
+    status: NotRequired[BrakeStatus | None]
+    """Set by the server; ignored in requests."""
+    window: NotRequired[int | None]
+    """How many of the latest attempts count."""
+
+
+# Who engages and releases a brake.
+BrakeMode = Literal["automatic", "manual", "off"]
+
+# How much a brake lets through.
+BrakeState = Literal["released", "engaged", "opening"]
+
+
+class BrakeStatus(TypedDict):
+    """Where a brake stands."""
+
+    failed: int
+    """Failures among the latest attempts; counted anew when it begins to open."""
+    name: str
+    """Which one; of a key `tenant/key`."""
+    rate: Rate | None
+    """Leases that it allows now; `null`: all."""
+    scope: str
+    """What it watches: `queue`, `kind` or `key`."""
+    since: Instant | None
+    """When it last engaged; `null`: it is released."""
+    state: BrakeState
+    """How much it lets through."""
 
 
 # Which occurrence is skipped when the buffer is full.
@@ -173,7 +217,7 @@ Cancelled = Literal["cancelled", "requested", "already_final"]
 CatchUp = Literal["none", "latest", "all"]
 
 # Why an execution exists.
-Cause = Literal["due", "catch_up", "backfill", "triggered", "submitted", "replay", "notification"]
+Cause = Literal["due", "catch_up", "backfill", "triggered", "submitted", "replay", "notification", "dependency"]
 
 
 class Claim(TypedDict):
@@ -330,10 +374,14 @@ class CreateOperation(TypedDict):
     """`replay` pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never."""
     mode: NotRequired[CancelMode | None]
     """How `cancel` ends running executions."""
+    ramp: NotRequired[Span | None]
+    """From 0s to 1d."""
     rate: NotRequired[int | None]
     """Most things dealt with in a second."""
     reason: NotRequired[str | None]
     """Why, in words for people; at most 1 KiB."""
+    set: NotRequired[ScheduleChanges | None]
+    """What `update_schedules` changes."""
     tenant: NotRequired[str | None]
     """Tenant whose work is meant."""
 
@@ -437,7 +485,7 @@ class Execution(TypedDict):
     """One unit of work to finish."""
 
     after: list[str]
-    """Executions that must succeed first."""
+    """Executions that must end first."""
     attempts: list[Attempt]
     """The first attempt and the latest others, oldest first; the last one may be under way."""
     attempts_started: int
@@ -480,6 +528,8 @@ class Execution(TypedDict):
     """What is told of its end, and to whom; left out: nothing."""
     operation: str | None
     """The operation that made it."""
+    otherwise: Otherwise | None
+    """What becomes of it if they end differently."""
     payload: NotRequired[Json]
     """Given to the worker; left out in the basic view."""
     priority: int
@@ -502,8 +552,12 @@ class Execution(TypedDict):
     """How often and when a failed attempt is tried again."""
     revision: str
     """Its ETag: changes when a person changes it. Opaque."""
+    run_if: RunIf | None
+    """How they must end; `null`: there are none."""
     schedule_id: str | None
     """Name of its schedule; `null`: submitted directly."""
+    spared: int
+    """Failures that spent no attempt because a brake was engaged."""
     started_at: Instant | None
     """When it was leased for the first time."""
     state: ExecutionState
@@ -549,9 +603,10 @@ class ExplainedGate(TypedDict):
     detail: str | None
     """Why something waits here, in one sentence; `null`: nothing does."""
     gate: str
-    """Its name: `due`, `backoff`, `overlap`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`,
-    `queue_access`, `key_limit`, `queue_limit`, `tenant_limit`, `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of
-    schedules also `schedule_pause`, `completed`, `quota`. The list grows.
+    """Its name: `due`, `backoff`, `overlap`, `after`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`,
+    `queue_access`, `key_limit`, `queue_limit`, `tenant_limit`, `queue_brake`, `kind_brake`, `key_brake`,
+    `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`, `completed`, `quota`. The
+    list grows.
     """
     limit: int | None
     """The limit that is reached."""
@@ -647,6 +702,7 @@ FinalReason = Literal[
     "start_timeout",
     "total_timeout",
     "removed",
+    "dependency_unmet",
 ]
 
 
@@ -944,7 +1000,7 @@ class Notify(TypedDict):
     """Handler that their worker must have; left out: `notice`."""
     on: NotRequired[list[str] | None]
     """`dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-    `not_succeeded_within:2h` with any duration.
+    `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`.
     """
     queue: NotRequired[str | None]
     """Queue of the notices."""
@@ -1030,11 +1086,13 @@ Operation = TypedDict("Operation", {
     "max_failed": "int",
     "operation": "str | None",
     "paused": "Paused | None",
+    "ramp": "Span | None",
     "rate": "int",
     "reason": "str | None",
     "refusal": "OperationObstacle | None",
     "refused": "int",
     "sample": "list[str]",
+    "set": "ScheduleChanges | None",
     "state": "OperationState",
     "tenant": "str",
     "to": "Instant | None",
@@ -1051,6 +1109,7 @@ OperationAction = Literal[
     "resume_schedules",
     "delete_schedules",
     "backfill",
+    "update_schedules",
 ]
 
 
@@ -1101,6 +1160,9 @@ class OperationObstacle(TypedDict):
 
 # Where an operation stands.
 OperationState = Literal["running", "paused", "done", "aborted"]
+
+# What becomes of an execution whose `run_if` cannot hold any more.
+Otherwise = Literal["cancel", "dead_letter"]
 
 # What to do when an occurrence arrives while an execution of its schedule is open.
 Overlap = Literal["allow", "skip", "buffer_one", "buffer", "cancel_running"]
@@ -1381,7 +1443,9 @@ class Replay(TypedDict):
     """Body of `:replay`; may be left out."""
 
     force: NotRequired[bool | None]
-    """Run it once more although it was replayed; else the replay that there is answers."""
+    """Run it once more although it was replayed; else the replay that there is answers. One that ended as
+    `dependency_unmet` then waits for nothing.
+    """
     reason: NotRequired[str | None]
     """Why, in words for people; at most 1 KiB."""
 
@@ -1639,6 +1703,10 @@ class Rule(TypedDict):
     """IANA name of the zone in which the rule is read, such as `Europe/Berlin`."""
 
 
+# How the executions in `after` must end.
+RunIf = Literal["succeeded", "failed", "ended"]
+
+
 class Schedule(TypedDict):
     """A rule that produces executions. In a request only `rule` is required; what the server sets (`status`,
     `incarnation`, `generation`) is ignored there, and `revision` is checked if present.
@@ -1708,6 +1776,19 @@ class ScheduleBatchResult(TypedDict):
 
     items: list[ScheduleResult]
     """One for each schedule, in request order."""
+
+
+class ScheduleChanges(TypedDict):
+    """Settings that each schedule gets. What is left out stays as it is."""
+
+    priority: NotRequired[int | None]
+    """0 to 9; 9 goes first."""
+    queue: NotRequired[str | None]
+    """Its queue; open executions that no worker has move with it."""
+    retry: NotRequired[RetryPolicy | None]
+    """Replaces the whole policy: what is left out of it becomes the default."""
+    timeouts: NotRequired[Timeouts | None]
+    """Replaces all time-outs."""
 
 
 class SchedulePatch(TypedDict):
@@ -1857,7 +1938,7 @@ class SubmitExecution(TypedDict):
     """Work submitted directly. Only `kind` or `http` is required."""
 
     after: NotRequired[list[str] | None]
-    """Executions that must succeed first; must be empty or left out."""
+    """Ids of executions of the tenant that must end first. They must exist, or stand earlier in the same batch."""
     concurrency_key: NotRequired[str | None]
     """Limits how many executions with the same key run together in the tenant."""
     delay: NotRequired[Span | None]
@@ -1874,6 +1955,8 @@ class SubmitExecution(TypedDict):
     """Names and values to find it by, at most 32."""
     notify: NotRequired[Notify | None]
     """What is told of its end, and to whom."""
+    otherwise: NotRequired[Otherwise | None]
+    """What becomes of it if they end differently: `cancel` (if left out) or `dead_letter`."""
     past: NotRequired[PastPolicy | None]
     """What to do with a `due_at` in the past."""
     payload: NotRequired[Json]
@@ -1886,6 +1969,8 @@ class SubmitExecution(TypedDict):
     """Labels that a worker must show to get it, at most 32."""
     retry: NotRequired[RetryPolicy | None]
     """How often and when a failed attempt is tried again."""
+    run_if: NotRequired[RunIf | None]
+    """How they must end: all `succeeded` (if left out), one at least `failed`, or all `ended` in any way."""
     timeouts: NotRequired[Timeouts | None]
     """How long it may take."""
     unique: NotRequired[Unique | None]
@@ -2168,6 +2253,13 @@ class AuditRecordPage(TypedDict):
     next_cursor: str | None
 
 
+class BrakePage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[Brake]
+    next_cursor: str | None
+
+
 class ExecutionPage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
@@ -2285,6 +2377,21 @@ class Calls:
             },
         )
 
+    def list_brakes(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> BrakePage:
+        """Lists the brakes that are not off."""
+        return self.call(
+            "GET",
+            "/v1/brakes",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
     def get_cluster(
         self,
         *,
@@ -2367,6 +2474,38 @@ class Calls:
             "GET",
             "/v1/kinds",
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def get_kind_brake(
+        self,
+        kind: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Brake:
+        """Reads its brake; without one the mode is `off`."""
+        return self.call(
+            "GET",
+            f"/v1/kinds/{_part(kind)}/brake",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_kind_brake(
+        self,
+        kind: str,
+        body: Brake,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Brake:
+        """Sets its brake; mode `off` removes it."""
+        return self.call(
+            "PUT",
+            f"/v1/kinds/{_part(kind)}/brake",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
         )
 
     def pause_kind(
@@ -2467,7 +2606,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes or deletes."""
+        """Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes."""
         return self.call(
             "POST",
             "/v1/operations",
@@ -2608,6 +2747,38 @@ class Calls:
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    def get_queue_brake(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Brake:
+        """Reads its brake; without one the mode is `off`."""
+        return self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/brake",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_queue_brake(
+        self,
+        queue: str,
+        body: Brake,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Brake:
+        """Sets its brake; mode `off` removes it."""
+        return self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/brake",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
         )
 
     def claim_from_queue(self, queue: str, body: Claim) -> ClaimResult:
@@ -3019,6 +3190,40 @@ class Calls:
         return self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def get_key_brake(
+        self,
+        tenant: str,
+        key: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Brake:
+        """Reads its brake; without one the mode is `off`."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_key_brake(
+        self,
+        tenant: str,
+        key: str,
+        body: Brake,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Brake:
+        """Sets its brake; mode `off` removes it."""
+        return self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},

@@ -349,6 +349,7 @@ impl Client {
             traceparent: None,
             fingerprint: 1,
             replay_of: None,
+            after: None,
         };
         envelope(Command::Execution(ExecutionCommand::Submit(Box::new(
             submit,

@@ -25,6 +25,9 @@ pub(super) fn routes() -> Vec<Route> {
         Code::NotDeadLettered,
         Code::UniqueKeyHeld,
         Code::Overlap,
+        Code::DependencyNotFound,
+        Code::DependencyUnmet,
+        Code::QuotaReached,
         Code::QuotaExceeded,
         Code::QueueNotAllowed,
         Code::QueueNotFound,
@@ -34,6 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
         Code::ExecutionNotFound,
         Code::AlreadyFinal,
         Code::ExecutionLeased,
+        Code::DependencyUnmet,
         Code::RevisionMismatch,
     ];
     let act = |pattern, id, handler, summary| {

@@ -118,6 +118,7 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     }
     let care = Care {
         rate: body.rate,
+        ramp: body.ramp,
         canary: body.canary,
         max_failed: body.max_failed,
     };

@@ -1,14 +1,16 @@
 //! Commands about operations, with steps that are right and wrong.
 
-use super::{Dice, schedules, tenant, work};
+use super::{Dice, queue, schedules, tenant, work};
 use crate::reference::Model;
 use punctual_base::ids::{OperationId, Revision};
+use punctual_base::time::Millis;
 use punctual_model::command::executions::{CancelMode, ExecutionCommand};
 use punctual_model::command::operations::{
     CreateOperation, OperationCommand, OperationItem, Steer, SteerOperation, StepOperation,
+    UpdateSchedule,
 };
 use punctual_model::command::schedules::ScheduleCommand;
-use punctual_model::operation::{OperationAction, OperationSpec, Selection};
+use punctual_model::operation::{OperationAction, OperationSpec, ScheduleChanges, Selection};
 
 pub(super) fn command(model: &Model, dice: &mut Dice) -> OperationCommand {
     let all: Vec<_> = model.operations.values().collect();
@@ -50,6 +52,13 @@ fn create(dice: &mut Dice) -> CreateOperation {
             max_failed: *dice.pick(&[0, 50, 100]),
             mode: *dice.pick(&[CancelMode::Request, CancelMode::Now]),
             range: None,
+            ramp: Millis(*dice.pick(&[0, 60_000])),
+            changes: dice.maybe(|dice| ScheduleChanges {
+                queue: dice.maybe(queue),
+                priority: dice.maybe(|dice| *dice.pick(&[0, 9])),
+                retry: dice.maybe(|dice| work::template(dice).retry),
+                timeouts: dice.maybe(|dice| work::template(dice).timeouts),
+            }),
         },
         matched: dice.below(9) as u64,
         at_least: dice.once_in(3),
@@ -64,6 +73,10 @@ fn item(model: &Model, dice: &mut Dice) -> OperationItem {
         }
         if dice.once_in(4) {
             match schedules::command(model, dice) {
+                ScheduleCommand::Put(c) => {
+                    let (tenant, id, expect) = (c.tenant, c.id, c.expect);
+                    return OperationItem::Update(UpdateSchedule { tenant, id, expect });
+                }
                 ScheduleCommand::Pause(c) => return OperationItem::Pause(c),
                 ScheduleCommand::Resume(c) => return OperationItem::Resume(c),
                 ScheduleCommand::Delete(c) => return OperationItem::Delete(c),

@@ -4,6 +4,7 @@ use super::{Dice, due_entries, expect, key, kind, queue, tenant};
 use crate::reference::{Model, Open, Record};
 use punctual_base::ids::{ExecutionId, TenantId, TenantNo, WorkerId};
 use punctual_base::time::Millis;
+use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{
     CancelExecution, CancelMode, DeleteExecution, ExecutionCommand, OnConflict, ProcessDue,
     ReplayExecution, RescheduleExecution, SubmitExecution, UniqueKey,
@@ -60,7 +61,7 @@ pub(super) fn template(dice: &mut Dice) -> JobTemplate {
     }
 }
 
-fn notify(dice: &mut Dice) -> Notify {
+pub(super) fn notify(dice: &mut Dice) -> Notify {
     let all = NoticeEvent::ALL.iter().copied();
     Notify {
         on: all.filter(|_| !dice.once_in(3)).collect(),
@@ -200,6 +201,11 @@ fn submit(model: &Model, dice: &mut Dice) -> ExecutionCommand {
         traceparent: dice.once_in(4).then(|| "00-trace".to_owned()),
         fingerprint: dice.below(2) as u64,
         replay_of: dice.once_in(9).then(|| chosen_id(dice)),
+        after: dice.once_in(4).then(|| After {
+            executions: (0..=dice.below(2)).map(|_| target(model, dice).1).collect(),
+            run_if: *dice.pick(RunIf::ALL),
+            otherwise: *dice.pick(Otherwise::ALL),
+        }),
     }))
 }
 

@@ -1,0 +1,122 @@
+//! Calls about brakes. Each lies under the path of what it watches, so it needs no name and no rights of its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::kinds::kind_name;
+use super::tenants::key_name;
+use super::{page_of, written_reply};
+use crate::Api;
+use crate::call::Call;
+use crate::convert::brake::{brake_out, spec};
+use crate::cursor::ListQuery;
+use crate::issues::Issues;
+use crate::problem::{Code, Error};
+use crate::reads::{queue_no, tenant_no};
+use crate::reply::Reply;
+use crate::routes::{Route, handler};
+use punctual_base::ids::Revision;
+use punctual_model::brake::BrakeScope;
+use punctual_model::command::admin::{AdminCommand, PutBrake};
+use punctual_wire as wire;
+
+const OF_QUEUE: &str = "/v1/queues/{queue}/brake";
+const OF_KIND: &str = "/v1/kinds/{kind}/brake";
+const OF_KEY: &str = "/v1/tenants/{tenant}/keys/{key}/brake";
+
+pub(super) fn routes() -> Vec<Route> {
+    let puts = |pattern, id| {
+        Route::new("PUT", pattern, id, handler!(put))
+            .says("brakes", "Sets its brake; mode `off` removes it.")
+            .writes()
+            .takes::<wire::Brake>()
+            .gives::<wire::Brake>(200, "Updated or unchanged; `X-Outcome` says which.")
+    };
+    let gets = |pattern, id| {
+        Route::new("GET", pattern, id, handler!(get))
+            .says("brakes", "Reads its brake; without one the mode is `off`.")
+            .reads()
+            .gives::<wire::Brake>(200, "The brake.")
+    };
+    vec![
+        Route::new("GET", "/v1/brakes", "listBrakes", handler!(list))
+            .says("brakes", "Lists the brakes that are not off.")
+            .reads()
+            .lists()
+            .gives_page::<wire::Brake>("A page.")
+            .refuses(&[Code::InvalidCursor]),
+        puts(OF_QUEUE, "putQueueBrake").refuses(&[Code::QueueNotFound, Code::QuotaReached]),
+        gets(OF_QUEUE, "getQueueBrake")
+            .narrows()
+            .refuses(&[Code::QueueNotFound]),
+        puts(OF_KIND, "putKindBrake").refuses(&[Code::QuotaReached]),
+        gets(OF_KIND, "getKindBrake"),
+        puts(OF_KEY, "putKeyBrake").refuses(&[Code::TenantNotFound, Code::QuotaReached]),
+        gets(OF_KEY, "getKeyBrake").refuses(&[Code::TenantNotFound]),
+    ]
+}
+
+/// What the path names; a queue or tenant must be there.
+fn scope_of(api: &Api, call: &Call) -> Result<BrakeScope, Error> {
+    if call.path.contains_key("kind") {
+        return kind_name(call).map(BrakeScope::Kind);
+    }
+    if call.path.contains_key("queue") {
+        let queue = call.queue()?;
+        queue_no(&api.state(call), &queue)?;
+        return Ok(BrakeScope::Queue(queue));
+    }
+    let (tenant, key) = (call.tenant()?, key_name(call)?);
+    tenant_no(&api.state(call), &tenant)?;
+    Ok(BrakeScope::Key { tenant, key })
+}
+
+fn shown(api: &Api, call: &Call, scope: &BrakeScope) -> (wire::Brake, Revision) {
+    let (reader, rights) = (api.state(call), &call.rights);
+    let row = reader.brakes.get(scope);
+    // The webhook of a queue's brake is not for the tenants that use the queue.
+    let is_own = match scope {
+        BrakeScope::Key { .. } => rights.reaches_all_queues(),
+        _ => rights.is_whole(),
+    };
+    let shown = brake_out(scope, row, !(is_own && rights.sees_payloads()));
+    (shown, row.map(|row| row.revision).unwrap_or_default())
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::Brake = call.body()?;
+    let scope = scope_of(&api, &call)?;
+    let mut issues = Issues::default();
+    let spec = spec(&mut issues, &scope, body);
+    issues.finish()?;
+    let command = AdminCommand::PutBrake(Box::new(PutBrake {
+        scope: scope.clone(),
+        spec,
+    }));
+    let purpose = api.purpose(&call, None)?;
+    let done = api
+        .administer(&call, format!("brake {scope}"), &purpose, command)
+        .await?;
+    written_reply(&done, &shown(&api, &call, &scope))
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Reply::json(200, &shown(&api, &call, &scope_of(&api, &call)?).0)
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let resident = api.replica.resident();
+    let is_basic = !call.rights.sees_payloads();
+    let by_name: BTreeMap<_, _> = resident
+        .brakes
+        .values()
+        .map(|row| (row.scope.to_string(), row))
+        .collect();
+    page_of(
+        &query,
+        by_name
+            .into_iter()
+            .map(|(name, row)| (name, brake_out(&row.scope, Some(row), is_basic))),
+    )
+}

@@ -1,0 +1,209 @@
+//! Brakes: set by people, moved by the ends of leases.
+//!
+//! Callers: [`crate::apply`]; `lease_end` tells every end, `limits` every grant; `gates` and the leader's admission ask [`take`].
+//! Invariants:
+//! 1. Only successes, failures that may be retried and time-outs of attempts count. A lost lease speaks of the worker, a failure
+//!    for good of the execution.
+//! 2. While everything succeeds, a released brake is not written.
+//! 3. No execution is spared more than [`SPARED`] times, so work that is broken itself still comes to an end.
+
+use std::collections::BTreeMap;
+
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::context::Context;
+use crate::gates::{Gate, Subject};
+use crate::lease_end::End;
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use crate::{limits, notices, quotas};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{Revision, TenantNo};
+use punctual_base::limits::{BRAKES, SPARED};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_base::width;
+use punctual_model::brake::{Brake, BrakeScope, BrakeState, STEPS, Slowed};
+use punctual_model::command::admin::PutBrake;
+use punctual_model::command::outcome::{Effect, Outcome, Quota, Refusal, Written};
+use punctual_model::execution::{AttemptOutcome, Execution};
+
+impl Apply for PutBrake {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        owner(state, &self.scope)
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let (scope, tenant) = (&self.scope, self.tenant(context.state));
+        match scope {
+            BrakeScope::Queue(id) if context.queue(id).is_none() => {
+                return Ok(Err(Refusal::QueueNotFound));
+            }
+            BrakeScope::Key { .. } if tenant.is_none() => return Ok(Err(Refusal::TenantNotFound)),
+            _ => {}
+        }
+        let answer = |written, revision| Ok(Ok(Outcome::Written { written, revision }));
+        let present = context.state.brakes.get(scope);
+        if present.map(|row| &row.spec) == self.spec.as_ref() {
+            return answer(
+                Written::Unchanged,
+                present.map_or(Revision::default(), |row| row.revision),
+            );
+        }
+        let others = width::to_u64(context.state.brakes.len()) - u64::from(present.is_some());
+        if let Err(refusal) = quotas::within(Quota::Brakes, BRAKES.max, others) {
+            return Ok(Err(refusal));
+        }
+        let was_slowed = present.is_some_and(|row| row.slowed.is_some());
+        let revision = context.revision();
+        match self.spec.clone() {
+            None => context.remove_brake(scope),
+            Some(spec) => {
+                let mut row = Brake {
+                    scope: scope.clone(),
+                    spec,
+                    revision,
+                    failures: 0,
+                    slowed: None,
+                    told: BTreeMap::new(),
+                };
+                if was_slowed || row.spec.is_manual {
+                    engage(&mut row, context.now);
+                }
+                context.put_brake(row);
+            }
+        }
+        let action = format!("{}.brake", scope.noun());
+        context.audit(tenant.unwrap_or(NO_TENANT), &action, scope.name())?;
+        context.effects.push(Effect::ReviewAdmission);
+        answer(Written::Updated, revision)
+    }
+}
+
+fn owner(state: &Resident, scope: &BrakeScope) -> Option<TenantNo> {
+    match scope {
+        BrakeScope::Key { tenant, .. } => state.tenant_numbers.get(tenant).copied(),
+        BrakeScope::Queue(_) | BrakeScope::Kind(_) => None,
+    }
+}
+
+/// Takes one grant from a brake whose rate is spent up to `spent_ns` at least, behind `under_way` others. Answers how far it
+/// is spent then, or when to ask again; `None`: it is released.
+#[must_use]
+pub fn take(
+    brake: &Brake,
+    spent_ns: u64,
+    under_way: u64,
+    now: Timestamp,
+) -> Option<Result<u64, Timestamp>> {
+    let spent_ns = brake.slowed?.rate_tat_ns.max(spent_ns);
+    Some(limits::take_behind(
+        &brake.rate()?,
+        spent_ns,
+        under_way,
+        now,
+    ))
+}
+
+fn spend_one(brake: &mut Brake, now: Timestamp) {
+    if let (Some(Ok(spent_ns)), Some(slowed)) = (take(brake, 0, 0, now), &mut brake.slowed) {
+        slowed.rate_tat_ns = spent_ns;
+    }
+}
+
+/// Counts a grant, which the gates have let through.
+pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
+    for gate in Gate::BRAKES {
+        let brake = gate.brake(context.state, Subject::of(execution));
+        if let Some(mut brake) = brake.filter(|brake| brake.slowed.is_some()).cloned() {
+            spend_one(&mut brake, context.now);
+            context.put_brake(brake);
+        }
+    }
+}
+
+/// Tells the brakes over a leased execution how its lease ends. Answers whether that is a failure that spends no attempt.
+///
+/// # Errors
+/// Any [`Fault`].
+pub(super) fn note(
+    context: &mut Context<'_>,
+    execution: &Execution,
+    end: &End,
+) -> Result<bool, Fault> {
+    let has_failed = match end.outcome {
+        _ if context.state.brakes.is_empty() || execution.cancel.is_some() => return Ok(false),
+        AttemptOutcome::Succeeded => false,
+        AttemptOutcome::Failed | AttemptOutcome::AttemptTimeout if end.wish.retryable => true,
+        _ => return Ok(false),
+    };
+    let lease = context.state.lease(execution.tenant, &execution.id);
+    let began = lease.map_or(context.now, |lease| lease.granted_at);
+    let mut is_outage = false;
+    for gate in Gate::BRAKES {
+        let Some(before) = gate.brake(context.state, Subject::of(execution)) else {
+            continue;
+        };
+        if before.slowed.is_some_and(|slowed| began <= slowed.since) {
+            is_outage = true;
+        } else if has_failed || before.failures != 0 || before.slowed.is_some() {
+            let (mut brake, was) = (before.clone(), before.slowed);
+            judge(&mut brake, has_failed, context.now);
+            is_outage |= brake.state() == BrakeState::Engaged;
+            if brake.slowed != was {
+                context.effects.push(Effect::ReviewAdmission);
+            }
+            if brake.slowed.is_some() != was.is_some() {
+                let tenant = owner(context.state, &brake.scope).unwrap_or(TenantNo::DEFAULT);
+                notices::of_brake(context, tenant, &mut brake)?;
+            }
+            context.put_brake(brake);
+        }
+    }
+    // Who allows one attempt has said that the work must not be repeated.
+    let may_repeat = execution.template.retry.max_attempts > 1;
+    Ok(has_failed && is_outage && may_repeat && u64::from(execution.spared) < SPARED.max)
+}
+
+/// Moves a brake by the outcome of one attempt.
+fn judge(brake: &mut Brake, has_failed: bool, now: Timestamp) {
+    let window = brake.spec.window.clamp(1, u64::BITS);
+    brake.failures =
+        ((brake.failures << 1) | u64::from(has_failed)) & (u64::MAX >> (u64::BITS - window));
+    if has_failed {
+        let is_over =
+            brake.failures.count_ones() * 100 > brake.spec.max_failed.saturating_mul(window);
+        if is_over && brake.state() != BrakeState::Engaged {
+            engage(brake, now);
+        }
+        return;
+    }
+    let Some(slowed) = brake.slowed.filter(|_| !brake.spec.is_manual) else {
+        return;
+    };
+    if slowed.step == 0 {
+        brake.failures = 0;
+    } else if now.since(slowed.step_at) < Millis(brake.spec.ramp.0 / u64::from(STEPS)) {
+        return;
+    }
+    brake.slowed = (slowed.step < STEPS).then(|| Slowed {
+        since: slowed.since,
+        step: slowed.step + 1,
+        step_at: now,
+        rate_tat_ns: 0,
+    });
+}
+
+/// The first probe comes one period from now.
+fn engage(brake: &mut Brake, now: Timestamp) {
+    brake.slowed = Some(Slowed {
+        since: now,
+        step: 0,
+        step_at: now,
+        rate_tat_ns: 0,
+    });
+    spend_one(brake, now);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,172 @@
+//! When a brake engages and opens, and whom it spares.
+
+use super::*;
+use crate::testkit::*;
+use BrakeState::{Engaged, Opening, Released};
+use punctual_base::ids::ExecutionId;
+use punctual_model::brake::BrakeSpec;
+use punctual_model::command::leases::ReportAction;
+use punctual_model::command::outcome::GrantResult;
+use punctual_model::execution::FinalReason;
+
+const PROBE: Millis = Millis::secs(2);
+
+fn scope() -> BrakeScope {
+    BrakeScope::Kind(template().kind)
+}
+
+/// It engages at three failures of four.
+fn set(world: &mut World, is_manual: bool) {
+    world.put_brake(
+        scope(),
+        Some(BrakeSpec {
+            is_manual,
+            window: 4,
+            probe_every: PROBE,
+            ..BrakeSpec::default()
+        }),
+    );
+}
+
+fn braked(is_manual: bool) -> World {
+    let mut world = World::new();
+    set(&mut world, is_manual);
+    world
+}
+
+fn brake(world: &World) -> &Brake {
+    &world.state.brakes[&scope()]
+}
+
+fn attempt(world: &mut World, id: &ExecutionId, action: ReportAction) -> BrakeState {
+    world.advance(PROBE);
+    let lease = world.grant("w", id).lease;
+    world.report("w", &lease, action);
+    brake(world).state()
+}
+
+fn one(world: &mut World, action: ReportAction) -> BrakeState {
+    let id = world.plain();
+    attempt(world, &id, action)
+}
+
+#[test]
+fn it_engages_above_its_share_of_the_latest_attempts_and_lets_single_probes_through() {
+    let mut world = braked(false);
+    for action in [fail(), fail(), complete(), complete(), fail(), fail()] {
+        assert_eq!(one(&mut world, action), Released);
+    }
+    assert_eq!(one(&mut world, fail()), Engaged);
+    let (a, b) = (world.plain(), world.plain());
+    for (wait, expected) in [(PROBE.0 - 1, 0), (1, 1), (PROBE.0 - 1, 0), (1, 1)] {
+        world.advance(Millis(wait));
+        let results = world.grant_all("w", &[&a, &b]);
+        assert_eq!(
+            results
+                .iter()
+                .filter(|r| matches!(r, GrantResult::Granted(_)))
+                .count(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn lost_leases_releases_and_failures_for_good_say_nothing() {
+    let mut world = braked(false);
+    let mut fatal = fail();
+    if let ReportAction::Fail { retryable, .. } = &mut fatal {
+        *retryable = false;
+    }
+    one(&mut world, fatal);
+    one(&mut world, release(Millis::ZERO));
+    let id = world.plain();
+    let lease = world.grant("w", &id).lease;
+    world.advance(LEASE);
+    world.expire(&lease);
+    assert_eq!(brake(&world).failures, 0);
+}
+
+#[test]
+fn what_was_under_way_when_it_engaged_is_spared_and_opens_nothing() {
+    let mut world = braked(false);
+    let ids = [world.plain(), world.plain()];
+    let [good, bad] = ids.map(|id| world.grant("w", &id).lease);
+    for _ in 0..3 {
+        one(&mut world, fail());
+    }
+    world.report("w", &good, complete());
+    assert_eq!(brake(&world).state(), Engaged);
+    assert_eq!(one(&mut world, complete()), Opening);
+    world.report("w", &bad, fail());
+    let row = world.must_open(&bad.execution);
+    assert_eq!(
+        (row.attempts_started, row.spared, brake(&world).failures),
+        (0, 1, 0)
+    );
+}
+
+#[test]
+fn it_opens_in_steps_that_take_their_time_and_falls_back_on_failures() {
+    let mut world = braked(true);
+    assert_eq!(one(&mut world, complete()), Engaged, "by hand");
+    set(&mut world, false);
+    for (action, state) in [
+        (complete(), Opening),
+        (fail(), Opening),
+        (fail(), Opening),
+        (fail(), Engaged),
+    ] {
+        assert_eq!(one(&mut world, action), state);
+    }
+    for step in 0..STEPS {
+        // A step takes five seconds.
+        for _ in 0..3 {
+            one(&mut world, complete());
+            assert_eq!(brake(&world).rate().unwrap().count, 1 << step);
+        }
+    }
+    assert_eq!(one(&mut world, complete()), Released);
+}
+
+#[test]
+fn broken_work_still_ends_and_a_single_attempt_is_never_repeated() {
+    for (max_attempts, leases) in [(1, 1), (2, SPARED.max + 2)] {
+        let mut world = braked(true);
+        let mut wanted = submission(START);
+        wanted.template.retry.max_attempts = max_attempts;
+        let id = world.submit(wanted);
+        for _ in 0..leases {
+            world.advance(Millis::minutes(1));
+            world.process_due();
+            attempt(&mut world, &id, fail());
+        }
+        assert_eq!(
+            world.must_have_ended(&id).reason,
+            FinalReason::AttemptsExhausted
+        );
+    }
+}
+
+#[test]
+fn brakes_are_bounded() {
+    let mut world = World::new();
+    let put = |n, spec| {
+        let scope = BrakeScope::Key {
+            tenant: tenant_id("default"),
+            key: format!("k{n}"),
+        };
+        by_anyone(PutBrake { scope, spec }.into(), None)
+    };
+    let puts = (0..=BRAKES.max).map(|n| put(n, Some(BrakeSpec::default())));
+    let outcomes = world.apply(puts.chain([put(0, None)]).collect());
+    assert!(matches!(
+        outcomes[..],
+        [
+            ..,
+            Outcome::Written { .. },
+            Outcome::Refused(_),
+            Outcome::Written { .. }
+        ]
+    ));
+}

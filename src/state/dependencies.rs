@@ -1,0 +1,174 @@
+//! Executions that run after others.
+//!
+//! Callers: `executions` ([`look_up`] before anything changes, [`link`] at creation), `finishing` ([`tell`]). Invariants:
+//! 1. One that waits has no due entry and no place in a line. Each open execution that it waits for names it in `dependents`, so
+//!    an end without dependents reads nothing.
+//! 2. The entry that ends the last of the others makes it due.
+//! 3. No end ends another execution in the same command: one that can never run gets a due entry for now. So a chain of any
+//!    length falls link by link, and one end rewrites at most [`limits::DEPENDENTS`] rows.
+
+use crate::context::Context;
+use crate::finishing::{self, Final};
+use crate::{executions, quotas};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_base::{limits, width};
+use punctual_model::after::{After, Awaited, Otherwise, Verdict};
+use punctual_model::command::outcome::{Quota, Refusal};
+use punctual_model::execution::{Execution, ExecutionState, FinalReason};
+use punctual_store::{Family, keys};
+
+/// Replays of replays that are followed to find the latest.
+const REPLAYS_FOLLOWED: usize = 10;
+
+/// What a new execution begins with, or why there can be none.
+type LookedUp = Result<Result<Option<Box<Awaited>>, Refusal>, Fault>;
+
+fn open(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    id: &ExecutionId,
+) -> Result<Option<Execution>, Fault> {
+    context.get(Family::Live, &keys::execution(tenant, id))
+}
+
+/// Finds how far the executions of `after` are, and whether each has room for one more dependent.
+///
+/// # Errors
+/// Any [`Fault`] of reading.
+pub(super) fn look_up(context: &Context<'_>, tenant: TenantNo, after: Option<&After>) -> LookedUp {
+    let Some(after) = after else {
+        return Ok(Ok(None));
+    };
+    let mut awaited = Awaited::new(after.clone());
+    for id in &after.executions {
+        if let Some(mut first) = open(context, tenant, id)? {
+            make_room(context, &mut first)?;
+            let count = width::to_u64(first.dependents.len());
+            if let Err(refusal) = quotas::within(Quota::Dependents, limits::DEPENDENTS.max, count) {
+                return Ok(Err(refusal));
+            }
+        } else if let Some((_, _, done)) = context.final_execution(tenant, id)? {
+            awaited.note(id, done.execution.state);
+        } else {
+            let execution = id.clone();
+            return Ok(Err(Refusal::DependencyNotFound { execution }));
+        }
+    }
+    Ok(Ok(Some(Box::new(awaited))))
+}
+
+/// As [`look_up`], for the replay of a dead letter. One that never ran for the sake of others waits again for those that had
+/// not succeeded, or for their latest replays: a replay must not undo the order.
+///
+/// # Errors
+/// Any [`Fault`] of reading.
+pub(super) fn look_up_again(context: &Context<'_>, dead: &Execution) -> LookedUp {
+    let Some(former) = dead
+        .awaited
+        .as_ref()
+        .filter(|a| a.verdict() == Verdict::Unmet)
+    else {
+        return Ok(Ok(None));
+    };
+    let mut executions: Vec<_> = former
+        .blocker()
+        .into_iter()
+        .chain(&former.open)
+        .cloned()
+        .collect();
+    for id in &mut executions {
+        for _ in 0..REPLAYS_FOLLOWED {
+            let done = context.final_execution(dead.tenant, id)?;
+            match done.and_then(|(_, _, done)| done.replayed_as) {
+                Some(replay) => *id = replay,
+                None => break,
+            }
+        }
+    }
+    let after = After {
+        executions,
+        ..former.after
+    };
+    let found = look_up(context, dead.tenant, Some(&after))?;
+    if let Ok(Some(awaited)) = &found
+        && awaited.verdict() == Verdict::Unmet
+        && let Some(blocker) = awaited.blocker().cloned()
+    {
+        return Ok(Err(Refusal::DependencyUnmet { blocker }));
+    }
+    Ok(found)
+}
+
+/// The dependents of `first` that still wait for it.
+fn waiting(context: &Context<'_>, first: &Execution) -> Result<Vec<Execution>, Fault> {
+    let waits = |row: &Execution| row.awaited.as_ref().is_some_and(|a| a.waits_for(&first.id));
+    let mut found = Vec::new();
+    for id in &first.dependents {
+        found.extend(open(context, first.tenant, id)?.filter(waits));
+    }
+    Ok(found)
+}
+
+/// Drops from a full list those that have stopped waiting. They do not leave by themselves: that would be a write for each
+/// execution that they waited for.
+fn make_room(context: &Context<'_>, first: &mut Execution) -> Result<(), Fault> {
+    if first.dependents.len() >= limits::DEPENDENTS.longest() {
+        first.dependents = waiting(context, first)?
+            .into_iter()
+            .map(|row| row.id)
+            .collect();
+    }
+    Ok(())
+}
+
+/// Enters a new execution at those that it waits for.
+///
+/// # Errors
+/// Any [`Fault`]; [`Fault::Invariant`] when one has ended since [`look_up`].
+pub(super) fn link(context: &mut Context<'_>, new: &Execution) -> Result<(), Fault> {
+    let awaited = new.awaited.iter().filter(|a| a.verdict() == Verdict::Waits);
+    for id in awaited.flat_map(|awaited| &awaited.open) {
+        let gone = || Fault::invariant(format!("{} waits for {id}, which is not open", new.id));
+        let mut first = open(context, new.tenant, id)?.ok_or_else(gone)?;
+        if !first.dependents.contains(&new.id) {
+            make_room(context, &mut first)?;
+            first.dependents.push(new.id.clone());
+            context.put(Family::Live, keys::execution(new.tenant, id), &first)?;
+        }
+    }
+    Ok(())
+}
+
+/// Tells those that wait for an execution of its end.
+///
+/// # Errors
+/// Any [`Fault`].
+pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), Fault> {
+    for mut next in waiting(context, ended)? {
+        if let Some(awaited) = &mut next.awaited {
+            awaited.note(&ended.id, ended.state);
+        }
+        if next.verdict() == Verdict::Met {
+            // Lateness and `timeouts.start` count from when it could run.
+            next.due_at = next.due_at.max(context.now);
+        }
+        finishing::take_out(context, &mut next)?;
+        executions::place(context, &mut next)?;
+        context.put(Family::Live, keys::execution(next.tenant, &next.id), &next)?;
+    }
+    Ok(())
+}
+
+/// How an execution ends that can never run; `None`: it still can.
+pub(super) fn unmet(execution: &Execution) -> Option<Final> {
+    let awaited = execution.awaited.as_ref()?;
+    let state = match awaited.after.otherwise {
+        Otherwise::Cancel => ExecutionState::Cancelled,
+        Otherwise::DeadLetter => ExecutionState::DeadLettered,
+    };
+    (awaited.verdict() == Verdict::Unmet).then(|| Final::plain(state, FinalReason::DependencyUnmet))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Executions that run after others. Who waits for an end is found by looking at all; histories are too short for the bounds.
+//! What a list of ends amounts to is asked of [`Awaited`], which has a table of its own in `dependencies::tests`.
+
+use super::Model;
+use punctual_base::ids::ExecutionId;
+use punctual_model::after::{After, Awaited, Verdict};
+use punctual_model::command::outcome::Refusal;
+use punctual_model::execution::Execution;
+
+impl Model {
+    pub(super) fn awaited(
+        &self,
+        tenant: u32,
+        after: Option<After>,
+    ) -> Result<Option<Box<Awaited>>, Refusal> {
+        let Some(after) = after else { return Ok(None) };
+        let mut awaited = Awaited::new(after.clone());
+        for execution in after.executions {
+            let name = (tenant, execution.to_string());
+            if !self.open.contains_key(&name) {
+                let (_, done) = self
+                    .find_final(&name)
+                    .ok_or(Refusal::DependencyNotFound { execution })?;
+                awaited.note(&done.execution.id, done.execution.state);
+            }
+        }
+        Ok(Some(Box::new(awaited)))
+    }
+
+    fn latest_replay(&self, tenant: u32, id: &ExecutionId) -> ExecutionId {
+        let replay = self
+            .find_final(&(tenant, id.to_string()))
+            .and_then(|(_, done)| done.replayed_as);
+        replay.map_or(id.clone(), |replay| self.latest_replay(tenant, &replay))
+    }
+
+    pub(super) fn awaited_again(&self, dead: &Execution) -> Result<Option<Box<Awaited>>, Refusal> {
+        let after = dead.awaited.as_ref().and_then(|former| {
+            let left = [former.blocker()?].into_iter().chain(&former.open);
+            let executions = left
+                .map(|id| self.latest_replay(dead.tenant.0, id))
+                .collect();
+            Some(After {
+                executions,
+                ..former.after
+            })
+        });
+        match self.awaited(dead.tenant.0, after)? {
+            Some(awaited) if awaited.verdict() == Verdict::Unmet => Err(Refusal::DependencyUnmet {
+                blocker: awaited.blocker().expect("one").clone(),
+            }),
+            awaited => Ok(awaited),
+        }
+    }
+
+    pub(super) fn enter_dependent(&mut self, new: &Execution) {
+        for first in self.open.values_mut().map(|open| &mut open.row) {
+            if waits(new, first) && !first.dependents.contains(&new.id) {
+                first.dependents.push(new.id.clone());
+            }
+        }
+    }
+
+    pub(super) fn tell_dependents(&mut self, ended: &Execution) {
+        let waiting = self.open.iter().filter(|(_, open)| waits(&open.row, ended));
+        let waiting: Vec<_> = waiting
+            .map(|(name, open)| (name.clone(), open.clone()))
+            .collect();
+        for (name, mut open) in waiting {
+            let row = &mut open.row;
+            row.awaited
+                .as_mut()
+                .expect("it waits")
+                .note(&ended.id, ended.state);
+            if row.verdict() == Verdict::Met && row.due_at < self.now {
+                row.due_at = self.now;
+            }
+            self.put_in_place(row);
+            self.open.insert(name, open);
+        }
+    }
+}
+
+fn waits(next: &Execution, first: &Execution) -> bool {
+    next.tenant == first.tenant
+        && next
+            .awaited
+            .as_ref()
+            .is_some_and(|a| a.waits_for(&first.id))
+}
