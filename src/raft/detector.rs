@@ -72,39 +72,26 @@ async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, t
         return;
     }
     tracing::info!(leader, term = status.term, "the leader's process has ended");
-    // The library ends a lease early only for a leader that hands over. To whom matters only to that node.
-    let handed_over = TransferLeaderRequest::new(metrics.vote, leader, None);
-    if shared
-        .raft
-        .handle_transfer_leader(handed_over)
-        .await
-        .is_err()
-    {
-        return;
-    }
     // By number, so that two do not stand at once. Who lacks an entry, or asks somebody who has not been told yet, is refused,
     // which changes nothing: the next one stands, and so on in rounds, until the ordinary time-out is near.
     let others = status.members.voters.keys().filter(|id| **id != leader);
     let others: Vec<u64> = others.copied().collect();
     let mut turn = others.iter().take_while(|id| **id != shared.id).count();
     let patience = Duration::from_millis(shared.settings.election_min_ms);
-    while shared.settings.succession_wait(turn) < patience {
-        tokio::time::sleep_until(told + shared.settings.succession_wait(turn)).await;
-        if !is_vacant(shared, status, told) || !shared.recall.is_done() {
+    while told.elapsed() < patience && shared.metrics().vote == metrics.vote {
+        // Again and again: what the leader sent last may be read after its end was seen, and renews its lease. The library ends
+        // a lease early only for a leader that hands over; to whom matters only to that node.
+        let handed_over = TransferLeaderRequest::new(metrics.vote, leader, None);
+        let ended = shared.raft.handle_transfer_leader(handed_over).await;
+        if ended.is_err() {
             return;
         }
-        if shared.raft.trigger().elect(true).await.is_err() {
-            return;
+        if told.elapsed() >= shared.settings.succession_wait(turn) && shared.recall.is_done() {
+            if shared.raft.trigger().elect(true).await.is_err() {
+                return;
+            }
+            turn += others.len();
         }
-        turn += others.len();
+        tokio::time::sleep(shared.settings.succession_step()).await;
     }
-}
-
-/// Whether nobody has followed the leader that `status` names, nor heard it since this node was `told` of its end.
-fn is_vacant<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, told: Instant) -> bool {
-    let now = shared.status();
-    let heard = *shared.heard.lock();
-    now.role == Role::Follower
-        && (now.term, now.leader) == (status.term, status.leader)
-        && heard.is_none_or(|(who, at)| Some(who) != status.leader || at <= told)
 }

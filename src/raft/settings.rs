@@ -127,11 +127,16 @@ impl RaftSettings {
         Duration::from_millis(self.heartbeat_ms.saturating_mul(2))
     }
 
+    /// How often a follower looks whether a leader whose process has ended is replaced.
+    pub(super) fn succession_step(&self) -> Duration {
+        Duration::from_millis(self.heartbeat_ms) / 10
+    }
+
     /// When the followers of a leader whose process has ended stand for election, after they were told, each in its `turn`: the
     /// others have to be told too, and whoever stands needs a moment to be elected.
     pub(super) fn succession_wait(&self, turn: usize) -> Duration {
-        let heartbeat = Duration::from_millis(self.heartbeat_ms);
-        heartbeat / 5 + heartbeat.saturating_mul(u32::try_from(turn).unwrap_or(u32::MAX))
+        let steps = u32::try_from(1 + 4 * turn).unwrap_or(u32::MAX);
+        self.succession_step().saturating_mul(steps)
     }
 
     /// Shortest time between two early elections.

@@ -51,6 +51,8 @@ struct Shared {
 struct Link {
     /// Held while connecting, so that calls wait for one attempt instead of making their own.
     state: tokio::sync::Mutex<LinkState>,
+    /// The node was reached once. One that never was may be reachable by others, whatever its machine says to this one.
+    was_open: AtomicBool,
 }
 
 #[derive(Default)]
@@ -133,12 +135,10 @@ impl PeerTransport for TcpTransport {
         let address = address.peer.clone();
         Box::pin(async move {
             let (lane, link) = (Lane::Control, shared.link(to, Lane::Control, &address));
-            let mut was_open = false;
             loop {
                 let until = Instant::now() + CONNECT;
                 let made = shared.connection(&link, to, lane, &address, until).await;
                 if let Ok(connection) = made {
-                    was_open = true;
                     // The other end of its queue goes when it breaks, or is left for another one.
                     let queue = connection.queue.clone();
                     let was_broken = connection.is_broken();
@@ -147,7 +147,7 @@ impl PeerTransport for TcpTransport {
                         queue.closed().await;
                     }
                 }
-                if was_open && is_refused(&address).await {
+                if link.was_open.load(Ordering::Relaxed) && is_refused(&address).await {
                     return;
                 }
                 sleep(PAUSE_MAX).await;
@@ -201,6 +201,7 @@ impl Shared {
         match made {
             Ok(stream) => {
                 let connection = Connection::start(stream, lane, self.rt.as_ref());
+                link.was_open.store(true, Ordering::Relaxed);
                 state.failures = 0;
                 state.not_before = None;
                 state.connection = Some(Arc::clone(&connection));

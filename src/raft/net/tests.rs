@@ -318,6 +318,8 @@ async fn a_process_has_ended_when_its_machine_refuses_calls_not_when_a_connectio
     assert!(within(SHORT, &mut ended).await.is_none());
     pair.listener = None;
     within(WIDE, ended).await.expect("the end is told");
+    let late = pair.transport.ended(2, &pair.address);
+    within(WIDE, late).await.expect("also to who asks after it");
     // Who was never reached may be reachable by others.
     let unknown = pair.transport.ended(3, &pair.address);
     assert!(within(SHORT, unknown).await.is_none());

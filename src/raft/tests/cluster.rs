@@ -27,6 +27,9 @@ use punctual_store::log::births::Births;
 use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
 use punctual_store::log::remembered::Remembered;
 
+/// An election time-out beyond the patience of any test.
+const NEVER_MS: u64 = 60_000;
+
 /// Answers with the asking node and the request.
 struct EchoForwards;
 
@@ -114,6 +117,10 @@ impl Cluster {
         }
         for (id, socket) in sockets {
             cluster.start(id, socket).await?;
+        }
+        // Founders that stand at once may unseat each other, and then only a time-out brings a leader.
+        let has_time_outs = cluster.settings.election_min_ms < NEVER_MS;
+        for id in 1..=if has_time_outs { nodes } else { 1 } {
             let members = cluster.members.clone();
             cluster.node(id)?.found(members).await?;
         }
@@ -294,26 +301,33 @@ async fn leader_dies_writes_go_on_and_it_catches_up() -> Result<(), Fault> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_whose_process_ends_is_replaced_without_a_time_out() -> Result<(), Fault> {
-    // Nobody would stand for election within the patience of this test.
+/// Kills the first leader of a cluster in which no time-out would replace it.
+async fn replace_without_a_time_out(is_told_early: bool) -> Result<(), Fault> {
     let patient = RaftSettings {
-        election_min_ms: 60_000,
-        election_max_ms: 120_000,
+        heartbeat_ms: 1_000,
+        election_min_ms: NEVER_MS,
+        election_max_ms: 2 * NEVER_MS,
         ..RaftSettings::default()
     };
-    let mut cluster = Cluster::new(3, patient).await?;
-    let first = &cluster.node(2)?.shared.raft;
-    first
-        .trigger()
-        .elect(false)
-        .await
-        .map_err(|e| fault_of(&e))?;
+    let mut cluster = Cluster::on(is_told_early, 3, patient).await?;
     cluster.write(10).await?;
-    let leader = cluster.leader().await?;
-    cluster.kill(leader).await;
-    assert_ne!(cluster.leader().await?, leader);
+    cluster.settle().await?;
+    // Only who has reached a node believes in its end.
+    for running in cluster.running.values() {
+        let _asked_the_leader = running.node.read_barrier().await;
+    }
+    cluster.kill(1).await;
     cluster.write(10).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_whose_process_ends_is_replaced_without_a_time_out() -> Result<(), Fault> {
+    replace_without_a_time_out(false).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn last_entries_that_are_read_after_the_end_was_seen_delay_no_election() -> Result<(), Fault> {
+    replace_without_a_time_out(true).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
