@@ -13,9 +13,7 @@ use crate::cluster::TOKEN;
 pub struct Answer {
     /// HTTP status.
     pub status: StatusCode,
-    /// Headers.
     pub headers: HeaderMap,
-    /// Body.
     pub body: Value,
 }
 

@@ -23,13 +23,11 @@ const PATIENCE: Duration = Duration::from_secs(4);
 pub struct Seen {
     /// Who got it.
     pub worker: String,
-    /// The execution.
     pub execution: String,
     /// Its schedule, if it has one.
     pub schedule: Option<String>,
     /// Its nominal time.
     pub nominal_at: Option<String>,
-    /// The attempt.
     pub attempt: u64,
     /// The fencing token.
     pub token: u64,

@@ -31,7 +31,6 @@ pub struct Request {
     pub headers: Vec<(String, String)>,
     /// Who asks, as far as they proved it.
     pub credential: Credential,
-    /// Body.
     pub body: Bytes,
     /// Id of the request: the caller's own or one of ours.
     pub request_id: String,
@@ -99,7 +98,6 @@ pub(crate) fn wait(query: &[(String, String)]) -> Result<Millis, Error> {
 /// A routed request.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The request.
     pub request: Request,
     /// Parts of the path by name, decoded.
     pub path: BTreeMap<&'static str, String>,

@@ -110,9 +110,17 @@ pub struct Parts {
     pub config: ApiConfig,
 }
 
-/// The API of one node.
+/// The API of one node; its public fields are its [`Parts`].
 pub struct Api {
-    parts: Parts,
+    pub leader: Arc<Leader>,
+    pub consensus: Arc<dyn Consensus>,
+    pub replica: Arc<Replica>,
+    pub forward: Arc<dyn Forward>,
+    pub runtime: Arc<dyn Runtime>,
+    pub zones: ZoneData,
+    pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
+    pub tls: Option<Arc<Tls>>,
+    pub config: ApiConfig,
     routes: Routes,
     document: OnceLock<Bytes>,
     metrics: Metrics,
@@ -126,21 +134,21 @@ pub struct Api {
     stop_told: Notify,
 }
 
-impl std::ops::Deref for Api {
-    type Target = Parts;
-
-    fn deref(&self) -> &Parts {
-        &self.parts
-    }
-}
-
 impl Api {
     /// Over its parts.
     #[must_use]
     pub fn new(parts: Parts) -> Arc<Self> {
         let routes = Routes::new(handlers::all(), unsupported::CALLS);
         Arc::new(Self {
-            parts,
+            leader: parts.leader,
+            consensus: parts.consensus,
+            replica: parts.replica,
+            forward: parts.forward,
+            runtime: parts.runtime,
+            zones: parts.zones,
+            free_bytes: parts.free_bytes,
+            tls: parts.tls,
+            config: parts.config,
             metrics: Metrics::new(&routes),
             routes,
             document: OnceLock::new(),

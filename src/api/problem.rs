@@ -145,7 +145,6 @@ pub struct Error {
 /// A limit that was met.
 #[derive(Clone, Debug)]
 pub struct LimitMet {
-    /// Its name.
     pub name: String,
     /// Its value.
     pub limit: u64,

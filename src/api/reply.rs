@@ -28,7 +28,6 @@ pub struct Reply {
     pub content_type: String,
     /// Further headers, by lower-case name.
     pub headers: Vec<(String, String)>,
-    /// Body.
     pub body: Bytes,
     /// What follows it, for answers that do not fit into memory. Only the node that was asked can give them.
     pub pieces: Option<Pieces>,
@@ -105,7 +104,6 @@ impl Reply {
         Self::raw(204, "", Bytes::new())
     }
 
-    /// A problem.
     #[must_use]
     pub fn problem(error: &Error, request_id: &str) -> Self {
         let body = serde_json::to_vec(&error.to_wire(request_id)).unwrap_or_default();

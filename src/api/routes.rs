@@ -56,7 +56,6 @@ pub enum Waits {
 /// A query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Param {
-    /// Its name.
     pub name: &'static str,
     /// `string`, `integer`, `boolean`, `instant`.
     pub kind: &'static str,

@@ -32,7 +32,6 @@ pub(crate) const START: Timestamp = Timestamp::from_millis(1_772_352_000_000);
 /// Consensus whose word is set by the test.
 #[derive(Default)]
 pub(crate) struct SaidConsensus {
-    /// Its status.
     pub(crate) status: Mutex<ConsensusStatus>,
     /// What a read barrier answers instead of passing.
     pub(crate) barrier: Mutex<Option<BarrierError>>,

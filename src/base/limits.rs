@@ -9,7 +9,6 @@ use crate::width;
 /// A row of [`TABLE`].
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
-    /// Its name.
     pub name: &'static str,
     /// Least allowed value.
     pub min: u64,

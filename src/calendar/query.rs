@@ -60,7 +60,6 @@ pub struct Lost {
     pub local_last: String,
     /// How many.
     pub count: u64,
-    /// The zone.
     pub zone: String,
 }
 

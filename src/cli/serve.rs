@@ -162,7 +162,7 @@ pub(super) fn run(args: &Serve, output: &Output) -> Result<Code, Failure> {
 fn announce(config: &ServeConfig, output: &Output) {
     let url = config.listen_url();
     output.note(&format!(
-        "node {} serves {url}; API page {url}/docs; data in {}",
+        "node {} serves {url}; open it for the console; API page {url}/docs; data in {}",
         config.node_id,
         config.data_dir.display()
     ));

@@ -21,6 +21,9 @@
 //! # Ok(())
 //! # }
 //! ```
+
+// Other people's programs use this crate.
+#![warn(missing_docs)]
 #![cfg_attr(
     all(feature = "cron", feature = "chrono-tz", feature = "chrono"),
     doc = include_str!("in_process.md")

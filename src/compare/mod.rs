@@ -65,7 +65,6 @@ pub struct Comparison {
 /// An instant at which one side fires and the other does not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    /// The instant.
     pub at: Instant,
     /// On the wall clock of the zone.
     pub local: String,
@@ -78,7 +77,6 @@ pub struct Difference {
 /// How often a reason applies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Counted {
-    /// The reason.
     pub reason: Reason,
     /// Instants.
     pub count: u64,

@@ -45,7 +45,6 @@ pub struct Key {
 
 /// One key of a `[[peers]]` entry; all are required.
 pub struct PeerKey {
-    /// Name.
     pub name: &'static str,
     /// What it means.
     pub doc: &'static str,

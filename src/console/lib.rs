@@ -12,6 +12,7 @@ mod actions;
 mod form;
 mod frame;
 mod pages;
+mod pointers;
 mod session;
 mod show;
 #[cfg(test)]
@@ -51,7 +52,6 @@ const PLACES: &[&str] = &[
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// The console.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Console;
 

@@ -19,7 +19,6 @@ const SLUG_MAX: usize = 40;
 pub struct Known {
     /// Its name.
     pub schedule_id: String,
-    /// Its queue.
     pub queue: String,
     /// Its expression.
     pub cron: String,

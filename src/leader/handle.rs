@@ -54,7 +54,6 @@ pub struct LeaderSettings {
     pub clock: ClockBounds,
     /// Commands of callers that may wait for their answer at once.
     pub commands_max: usize,
-    /// Their bytes.
     pub bytes_max: usize,
     /// Claims that may wait at once.
     pub claims_max: usize,

@@ -39,9 +39,7 @@ pub type LeaseName = (TenantNo, ExecutionId, u64);
 /// A page of a ready line.
 #[derive(Debug)]
 pub struct LinePage {
-    /// Its queue.
     pub queue: QueueNo,
-    /// Its tenant.
     pub tenant: TenantNo,
     /// What was read.
     pub page: page::Page,
@@ -57,7 +55,6 @@ pub enum Message {
         /// Where the answers go.
         reply: Reply<Vec<Answer>>,
     },
-    /// A claim.
     Claim(Box<NewClaim>),
     /// The caller of a claim is gone.
     HangUp(u64),
@@ -77,7 +74,6 @@ pub enum Message {
     },
     /// Decides what is due of a schedule.
     Settle {
-        /// Its tenant.
         tenant: TenantNo,
         /// Its name.
         schedule: ScheduleId,

@@ -164,7 +164,6 @@ pub struct Reported {
 /// A worker seen by this leader since it took office.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerSeen {
-    /// Its id.
     pub worker: WorkerId,
     /// Queues of its last claim; none: every queue.
     pub queues: Vec<QueueId>,

@@ -22,9 +22,7 @@ pub enum Kind {
 pub enum Unit {
     /// Things.
     Count,
-    /// Seconds.
     Seconds,
-    /// Bytes.
     Bytes,
 }
 

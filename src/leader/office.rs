@@ -73,7 +73,10 @@ const OBSERVE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) enum Origin {
     /// A part of a call with several commands.
-    Part { group: u64, position: usize },
+    Part {
+        group: u64,
+        position: usize,
+    },
     /// A claim.
     Grant {
         claim: u64,
@@ -95,7 +98,6 @@ pub(super) enum Origin {
     },
     /// A renewal of office.
     Renewal,
-    /// Nobody.
     Nobody,
 }
 

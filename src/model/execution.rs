@@ -34,7 +34,6 @@ pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();
 /// Which occurrence an execution stands for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OccurrenceRef {
-    /// The schedule.
     pub schedule: ScheduleId,
     /// Which schedule of that name.
     pub incarnation: u64,

@@ -18,7 +18,6 @@ pub enum LedgerRow {
         nominal_at: Timestamp,
         /// Which schedule of the name.
         incarnation: u64,
-        /// Its id.
         execution: ExecutionId,
         /// Why it existed.
         cause: Cause,

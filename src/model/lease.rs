@@ -14,9 +14,7 @@ use punctual_base::time::{Millis, Timestamp};
 pub struct Lease {
     /// Owner of the execution.
     pub tenant: TenantNo,
-    /// The execution.
     pub execution: ExecutionId,
-    /// Its queue.
     pub queue: QueueNo,
     /// Attempt number, from 1.
     pub attempt: u32,

@@ -76,9 +76,7 @@ pub struct LineCounts {
     pub ready: u64,
     /// Ready, but parked at a concurrency key.
     pub parked: u64,
-    /// Leased.
     pub leased: u64,
-    /// Backing off.
     pub backing_off: u64,
     /// Schedules of the tenant that name the queue, completed ones too. Not executions: not in [`LineCounts::open`].
     pub schedules: u64,

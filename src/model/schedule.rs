@@ -138,7 +138,6 @@ pub struct Planned {
 pub struct RecentOutcome {
     /// Which occurrence (`None`: triggered by hand).
     pub nominal_at: Option<Timestamp>,
-    /// Its execution.
     pub execution: ExecutionId,
     /// Final state.
     pub state: ExecutionState,
@@ -231,7 +230,6 @@ pub struct LastSkip {
     /// Key of the ledger row in the history family.
     #[serde(with = "serde_bytes")]
     pub key: Vec<u8>,
-    /// The record.
     pub record: SkipRecord,
 }
 

@@ -368,7 +368,7 @@ fn announce(config: &ServeConfig, is_alone: bool) {
         url,
         data_dir = %config.data_dir.display(),
         connections_max = config.bounds.connections_max,
-        "serving; API page at {url}/docs"
+        "serving; console at {url}, API page at {url}/docs"
     );
     if config.dev {
         tracing::info!("no authentication: only this machine can reach the API");

@@ -58,7 +58,6 @@ pub enum NodeError {
     /// The operating system refused threads or signals.
     #[error("the system refused {what}: {source}")]
     System {
-        /// What.
         what: &'static str,
         /// Its word.
         source: std::io::Error,

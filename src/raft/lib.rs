@@ -192,7 +192,6 @@ pub struct ConsensusStatus {
     pub id: u64,
     /// Current term of this node.
     pub term: u64,
-    /// Its role.
     pub role: Role,
     /// Who leads, as far as this node knows.
     pub leader: Option<u64>,

@@ -18,7 +18,6 @@ use punctual_base::record::{self, Format};
 use punctual_store::log::witness::Witnessed;
 use punctual_store::log::{LogRecord, LogVote, Position};
 
-/// A request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Entries to append, or a heartbeat when there are none.

@@ -44,7 +44,6 @@ pub struct NodeParts {
     pub cluster: String,
     /// Time-outs and bounds.
     pub settings: RaftSettings,
-    /// Its log.
     pub log: Arc<dyn LogStore>,
     /// What it remembers of the other nodes' logs.
     pub remembered: Remembered,

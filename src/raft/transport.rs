@@ -19,7 +19,6 @@ pub enum Lane {
     Log,
     /// Heartbeats, votes, read-index, transfer of leadership: small and urgent.
     Control,
-    /// Snapshots.
     Snapshot,
     /// Requests forwarded between APIs.
     Forward,

@@ -29,7 +29,6 @@ pub struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    /// An execution.
     #[must_use]
     pub fn of(execution: &'a Execution) -> Self {
         Self {
@@ -71,7 +70,6 @@ impl Hold<'_> {
     }
 }
 
-/// A gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gate {
     /// Pause of everything.

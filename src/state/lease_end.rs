@@ -65,7 +65,6 @@ pub(super) fn noted(words: Option<&str>) -> Vec<u8> {
 /// Where the execution is after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct After {
-    /// Its state.
     pub(super) state: ExecutionState,
     /// End of backoff or delay.
     pub(super) next_attempt_at: Option<Timestamp>,

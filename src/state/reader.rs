@@ -41,7 +41,6 @@ pub struct Reader<'a> {
 pub enum Found {
     /// Open, with its live lease if it has one.
     Open(Box<Execution>, Option<Box<Lease>>),
-    /// Final.
     Final(Box<FinalExecution>),
 }
 

@@ -42,14 +42,12 @@ pub(crate) use schedules::{a_put, create, minute, plan, skip};
 
 /// Log time of a new [`World`].
 pub(crate) const START: Timestamp = Timestamp::from_millis(1_800_000_000_000);
-/// Tenant `default`.
 pub(crate) const TENANT: TenantNo = TenantNo::DEFAULT;
 /// Lease length of [`World::grant`].
 pub(crate) const LEASE: Millis = Millis::secs(10);
 
 /// One state machine with its store. Term 1 is in office from the start.
 pub(crate) struct World {
-    /// The store.
     pub(crate) store: MemStore,
     /// The memory.
     pub(crate) state: Resident,
@@ -432,7 +430,6 @@ pub(crate) fn grant_command(
     }))
 }
 
-/// A report.
 pub(crate) fn report_command(worker: &str, items: Vec<ReportItem>) -> Command {
     Command::Lease(LeaseCommand::Report(ReportLeases {
         worker: worker_id(worker),
@@ -491,7 +488,6 @@ pub(crate) const fn fail() -> ReportAction {
     }
 }
 
-/// A release.
 pub(crate) const fn release(delay: Millis) -> ReportAction {
     ReportAction::Release {
         delay,

@@ -70,6 +70,6 @@ pub struct HttpCall {
 /// The payload of an execution that is an HTTP call.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HttpPayload {
-    /// The call.
+    /// The request to make.
     pub http: HttpCall,
 }

@@ -27,6 +27,8 @@
 //! Features: `cron`, `chrono-tz` and `chrono` convert from the types of the crates of these names, which programs hold
 //! that had their scheduler inside.
 
+// Other people's programs use this crate.
+#![warn(missing_docs)]
 #![cfg_attr(
     test,
     allow(

@@ -124,7 +124,7 @@ pub struct PlannedOccurrence {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetryPreview {
-    /// The policy.
+    /// The policy whose delays are asked for.
     pub retry: RetryPolicy,
     /// How many delays to show, 1 to 1,000.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -60,7 +60,7 @@ pub struct RotateToken {
 pub struct NewToken {
     /// What to send: `Authorization: Bearer …`. Nobody can read it again.
     pub secret: String,
-    /// The token.
+    /// Its name and rights, as lists show them.
     pub token: Token,
 }
 

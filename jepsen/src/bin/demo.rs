@@ -78,7 +78,7 @@ async fn run(options: &Options) -> Result<(), String> {
     verdict(&expected, &show, (imported_ms, until_ms))?;
     title("Try it yourself");
     println!("  {} serve --dev", binary().display());
-    println!("  then open http://127.0.0.1:7070/docs for the API page, or follow README.md");
+    println!("  then open http://127.0.0.1:7070 for the console, or follow README.md");
     Ok(())
 }
 

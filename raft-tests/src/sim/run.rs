@@ -23,7 +23,6 @@ use super::world::{Workload, World};
 
 /// What one seed led to.
 pub struct SeedReport {
-    /// The seed.
     pub seed: u64,
     /// Hash of everything that happened and of the order of polls.
     pub hash: u64,

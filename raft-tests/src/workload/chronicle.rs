@@ -190,7 +190,6 @@ impl Machine for Chronicle {
     }
 }
 
-/// The workload.
 #[derive(Default)]
 pub struct ChronicleWorkload {
     stores: Mutex<BTreeMap<u64, Arc<MemStore>>>,

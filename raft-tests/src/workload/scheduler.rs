@@ -60,7 +60,6 @@ struct Shared {
     promises: Promises,
 }
 
-/// The workload.
 #[derive(Clone, Default)]
 pub struct SchedulerWorkload {
     shared: Arc<Shared>,

@@ -62,7 +62,6 @@ pub fn execution_name(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<Ex
     name(issues, at, text, ExecutionId::new)
 }
 
-/// A kind.
 pub fn kind(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<Kind> {
     name(issues, at, text, Kind::new)
 }

@@ -109,7 +109,6 @@ pub struct TemplateWire<'a> {
     pub kind: Option<&'a str>,
     /// The schedule, whose name stands for a kind that nobody gives; `None`: a submission.
     pub schedule: Option<&'a ScheduleId>,
-    /// Payload.
     pub payload: Option<Json>,
     /// Instead of both.
     pub http: Option<wire::HttpCall>,
@@ -117,15 +116,12 @@ pub struct TemplateWire<'a> {
     pub view: Option<wire::View>,
     /// 0–9.
     pub priority: Option<u8>,
-    /// Concurrency key.
     pub concurrency_key: Option<&'a str>,
-    /// Labels.
     pub labels: Option<BTreeMap<String, String>>,
     /// Requirements.
     pub requires: Option<BTreeMap<String, String>>,
     /// Retries.
     pub retry: Option<wire::RetryPolicy>,
-    /// Time-outs.
     pub timeouts: Option<wire::Timeouts>,
     /// Notices.
     pub notify: Option<wire::Notify>,

@@ -15,7 +15,6 @@ const NAMED_MAX: usize = 5;
 /// Work that looks for a worker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted<'a> {
-    /// Its tenant.
     pub(super) tenant: TenantNo,
     /// Its handler.
     pub(super) kind: &'a Kind,

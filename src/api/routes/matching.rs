@@ -33,7 +33,6 @@ pub enum Matched<'a> {
     OtherMethods(BTreeSet<&'static str>),
     /// A known call that this version does not have: what it would be.
     Later(&'static str),
-    /// Nothing.
     Nothing,
 }
 

@@ -13,6 +13,7 @@ use super::output::Output;
 use cases::CASES;
 
 mod cases;
+mod messages;
 mod play;
 mod server;
 

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::cases::{Call, Case, Job, Reply, Step};
+use super::messages::{done, items, number_of, problem, reports, request_id, result, token};
 use super::server::{self, Answer, Request};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -381,81 +382,5 @@ impl Granted {
     fn lives(&self) -> bool {
         let now = Instant::now();
         !self.is_over && now < self.until && self.ends_at.is_none_or(|at| now < at)
-    }
-}
-
-fn request_id(request: &Request) -> Option<&str> {
-    request.body.get("request_id").and_then(Value::as_str)
-}
-
-fn items<'r>(request: &'r Request, field: &str) -> Vec<&'r Value> {
-    let list = request.body.get(field).and_then(Value::as_array);
-    list.into_iter().flatten().collect()
-}
-
-/// The reports of a request, whichever call carries them, with what each says.
-fn reports(request: &Request) -> Vec<(String, &Value)> {
-    let (field, action) = match request.path.rsplit_once("leases:") {
-        Some((_, "claim")) => ("reports", None),
-        Some((_, "report")) => ("leases", None),
-        Some((_, action @ ("complete" | "fail" | "release"))) => ("leases", Some(action)),
-        _ => return Vec::new(),
-    };
-    let said = |item: &Value| {
-        item.get("action")
-            .and_then(Value::as_str)
-            .map(str::to_owned)
-    };
-    let found = items(request, field).into_iter();
-    found
-        .map(|item| {
-            (
-                action
-                    .map(str::to_owned)
-                    .or_else(|| said(item))
-                    .unwrap_or_default(),
-                item,
-            )
-        })
-        .collect()
-}
-
-/// The number of the job that an item names, if it names it by all three.
-fn number_of(item: &Value) -> Option<usize> {
-    let id = item.get("execution_id")?.as_str()?;
-    let number: usize = id.strip_prefix("job-")?.parse().ok()?;
-    let is_exact = item.get("attempt")? == 1 && *item.get("fencing_token")? == token(number);
-    is_exact.then_some(number)
-}
-
-const fn token(number: usize) -> usize {
-    1_000 + number
-}
-
-fn result(item: &Value, more: Value) -> Value {
-    let mut result = item.clone();
-    if let (Value::Object(into), Value::Object(more)) = (&mut result, more) {
-        into.extend(more);
-    }
-    result
-}
-
-fn done(after: Duration, body: Value) -> Answer {
-    Answer::Json {
-        after,
-        status: 200,
-        body,
-    }
-}
-
-fn problem(status: u16, code: &str) -> Answer {
-    let body = json!({
-        "type": "about:blank", "status": status, "code": code, "title": code, "detail": "as the case wants it",
-        "retryable": status != 404,
-    });
-    Answer::Json {
-        after: Duration::ZERO,
-        status,
-        body,
     }
 }

@@ -19,7 +19,6 @@ const PAGE_ROWS: usize = 20_000;
 /// Where a read of the index goes on.
 #[derive(Clone, Debug)]
 pub struct Scan {
-    /// The level.
     pub level: Level,
     /// Only this tenant's entries; `None`: all.
     pub tenant: Option<TenantNo>,

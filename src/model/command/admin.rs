@@ -106,9 +106,7 @@ pub struct DeleteQueue {
 /// Sets the limits of a concurrency key; promotes what a higher limit admits (bounded; the leader repeats it).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutKey {
-    /// Its tenant.
     pub tenant: TenantId,
-    /// The key.
     pub key: String,
     /// Most live leases; `None`: no bound.
     pub max_leased: Option<u32>,

@@ -33,10 +33,7 @@ const FRAME_HEADER_LEN: usize = 2 + 1 + 4;
 pub enum EncodeError {
     /// Over [`COMMAND_MAX`].
     #[error("the command takes {len} bytes; the maximum is {COMMAND_MAX}")]
-    TooLarge {
-        /// Its size.
-        len: usize,
-    },
+    TooLarge { len: usize },
     /// The serializer refused it.
     #[error("the command cannot be encoded: {0}")]
     Invalid(String),

@@ -69,7 +69,6 @@ pub struct SubmitExecution {
 pub struct CancelExecution {
     /// Owner.
     pub tenant: TenantId,
-    /// Its id.
     pub id: ExecutionId,
     /// For a leased one.
     pub mode: CancelMode,
@@ -82,7 +81,6 @@ pub struct CancelExecution {
 pub struct DeleteExecution {
     /// Owner.
     pub tenant: TenantId,
-    /// Its id.
     pub id: ExecutionId,
     /// Only if it is a dead letter.
     pub dead_only: bool,
@@ -107,7 +105,6 @@ pub struct ReplayExecution {
 pub struct RescheduleExecution {
     /// Owner.
     pub tenant: TenantId,
-    /// Its id.
     pub id: ExecutionId,
     /// When; `None`: at once, and one that may run already, or does, stays as it is.
     pub due_at: Option<Timestamp>,

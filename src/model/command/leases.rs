@@ -40,20 +40,15 @@ pub struct GrantLeases {
 /// One execution to grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantItem {
-    /// Its queue.
     pub queue: QueueNo,
-    /// Its tenant.
     pub tenant: TenantNo,
-    /// Its id.
     pub execution: ExecutionId,
 }
 
 /// How a worker names a lease: compared in apply, item by item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRef {
-    /// The execution.
     pub execution: ExecutionId,
-    /// The attempt.
     pub attempt: u32,
     /// The fencing token.
     pub fencing_token: u64,
@@ -131,7 +126,6 @@ pub struct ExpireLeases {
 /// One lease to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireItem {
-    /// Its tenant.
     pub tenant: TenantNo,
     /// Which lease.
     pub lease: LeaseRef,

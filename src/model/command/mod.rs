@@ -30,7 +30,6 @@ pub struct Batch {
     /// The Raft term that decided. Unless it is the term in office, every command but [`admin::TakeOffice`] answers
     /// `NotInOffice` and changes nothing.
     pub term: u64,
-    /// The commands.
     pub commands: Vec<Envelope>,
 }
 

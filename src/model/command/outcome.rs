@@ -48,11 +48,8 @@ pub enum Outcome {
     Schedule {
         /// What it did.
         written: Written,
-        /// Its incarnation.
         incarnation: u64,
-        /// Its generation.
         generation: u64,
-        /// Its revision.
         revision: Revision,
         /// Occurrences of a pause that a resume created after all.
         caught_up: u64,
@@ -63,14 +60,11 @@ pub enum Outcome {
     Submitted {
         /// What it did.
         written: Written,
-        /// Its tenant.
         tenant: TenantNo,
-        /// Its id.
         execution: ExecutionId,
     },
     /// Occurrences were decided.
     Fired {
-        /// Executions created.
         created: Vec<ExecutionId>,
         /// Nominal times skipped.
         skipped: u64,
@@ -121,11 +115,9 @@ pub enum GrantResult {
     Granted(Box<Granted>),
     /// Not granted.
     Refused {
-        /// Its tenant.
         tenant: TenantNo,
         /// Which.
         execution: ExecutionId,
-        /// Why.
         why: GrantRefusal,
     },
 }
@@ -133,7 +125,6 @@ pub enum GrantResult {
 /// A granted lease with what its worker is told.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Granted {
-    /// The lease.
     pub lease: Lease,
     /// The execution as it was granted (payload inline or by reference).
     pub execution: crate::execution::Execution,
@@ -279,7 +270,6 @@ pub enum Refusal {
     },
 }
 
-/// A quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Quota {
     /// `tenant.schedules_max`.
@@ -329,15 +319,11 @@ impl Quota {
 /// A ready execution, as the leader's lines hold it: enough to decide a grant without reading its row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadyItem {
-    /// Its queue.
     pub queue: QueueNo,
-    /// Its tenant.
     pub tenant: TenantNo,
-    /// Its priority.
     pub priority: u8,
     /// Time in its line key.
     pub line_at: Timestamp,
-    /// Its id.
     pub execution: ExecutionId,
     /// The rest, as stored in the line's value.
     pub hint: LineValue,
@@ -350,7 +336,6 @@ pub struct LineValue {
     pub kind: Kind,
     /// Payload bytes.
     pub payload_len: u32,
-    /// Concurrency key.
     pub concurrency_key: Option<String>,
     /// Labels that the worker must show.
     pub requires: std::collections::BTreeMap<String, String>,
@@ -367,39 +352,27 @@ pub enum Effect {
     OfferReady(Box<ReadyItem>),
     /// An execution left its ready line other than by a grant.
     WithdrawReady {
-        /// Its queue.
         queue: QueueNo,
-        /// Its tenant.
         tenant: TenantNo,
-        /// Its priority.
         priority: u8,
         /// Time in its line key.
         line_at: Timestamp,
-        /// Its id.
         execution: ExecutionId,
     },
     /// A lease began or got a new deadline: watch it until `ends_at`.
     WatchLease {
-        /// Its tenant.
         tenant: TenantNo,
-        /// Its execution.
         execution: ExecutionId,
-        /// Its token.
         fencing_token: u64,
         /// When something ends it.
         ends_at: Timestamp,
     },
     /// A lease ended: slots are free.
     ForgetLease {
-        /// Its tenant.
         tenant: TenantNo,
-        /// Its queue.
         queue: QueueNo,
-        /// Its execution.
         execution: ExecutionId,
-        /// Its token.
         fencing_token: u64,
-        /// Its worker.
         worker: WorkerId,
         /// Its concurrency key, of which a slot is free.
         concurrency_key: Option<String>,
@@ -410,13 +383,9 @@ pub enum Effect {
     },
     /// An execution became final: answer who waits for its result, and count it.
     AnnounceFinal {
-        /// Its tenant.
         tenant: TenantNo,
-        /// Its queue.
         queue: QueueNo,
-        /// Its id.
         execution: ExecutionId,
-        /// Its state.
         state: ExecutionState,
         /// Why.
         reason: FinalReason,

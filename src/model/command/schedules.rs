@@ -44,11 +44,8 @@ pub struct Plan {
 /// What the action read of the schedule before it planned: a change since then answers `Superseded`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Its incarnation.
     pub incarnation: u64,
-    /// Its generation.
     pub generation: u64,
-    /// Its cursor.
     pub cursor: Timestamp,
 }
 
@@ -64,7 +61,6 @@ pub struct PutSchedule {
     pub queue: QueueId,
     /// Its definition.
     pub spec: ScheduleSpec,
-    /// Its plan.
     pub plan: Plan,
     /// `None`: the action saw no schedule of that name.
     pub seen: Option<Seen>,

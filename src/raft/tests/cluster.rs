@@ -326,7 +326,8 @@ async fn leader_whose_process_ends_is_replaced_without_a_time_out() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn last_entries_that_are_read_after_the_end_was_seen_delay_no_election() -> Result<(), Fault> {
+async fn last_entries_that_are_read_after_the_end_was_seen_delay_no_election() -> Result<(), Fault>
+{
     replace_without_a_time_out(true).await
 }
 

@@ -28,7 +28,6 @@ pub(super) struct End {
 /// What is on disk, as far as the next write must know.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OnDisk {
-    /// The vote.
     pub(super) vote: Option<LogVote>,
     /// The purge watermark.
     pub(super) mark: Option<Watermark>,

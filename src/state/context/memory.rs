@@ -290,9 +290,7 @@ pub enum Counted {
     Ready,
     /// Parked at its key.
     Parked,
-    /// Leased.
     Leased,
-    /// Backing off.
     BackingOff,
 }
 

@@ -21,7 +21,6 @@ const ERROR_MAX: usize = 300;
 pub(crate) enum Subject<'a> {
     /// An execution, of a schedule or not.
     Execution(&'a Execution),
-    /// A schedule.
     Schedule(&'a Schedule),
     /// A brake, with the tenant that gets its notices.
     Brake(TenantNo, &'a BrakeScope),

@@ -37,7 +37,6 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    /// Below `end`.
     pub(super) fn below(&mut self, end: usize) -> usize {
         usize::try_from(self.roll() % (end.max(1) as u64)).expect("fits")
     }

@@ -27,7 +27,6 @@ pub const WAY_BACK: &str = "remove it (`punctual cluster remove-member N`), empt
 /// What was durable once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Witnessed {
-    /// The vote.
     pub vote: Option<LogVote>,
     /// The last index.
     pub last: Option<u64>,

@@ -34,7 +34,6 @@ pub struct AuditRange {
 pub struct Audited {
     /// Token of the entry that wrote it.
     pub token: u64,
-    /// The record.
     pub record: AuditRecord,
 }
 

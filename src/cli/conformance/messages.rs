@@ -1,0 +1,85 @@
+//! What a worker's requests say, and the answers that it gets.
+//!
+//! Callers: `conformance::play`.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::server::{Answer, Request};
+
+pub(super) fn request_id(request: &Request) -> Option<&str> {
+    request.body.get("request_id").and_then(Value::as_str)
+}
+
+pub(super) fn items<'r>(request: &'r Request, field: &str) -> Vec<&'r Value> {
+    let list = request.body.get(field).and_then(Value::as_array);
+    list.into_iter().flatten().collect()
+}
+
+/// The reports of a request, whichever call carries them, with what each says.
+pub(super) fn reports(request: &Request) -> Vec<(String, &Value)> {
+    let (field, action) = match request.path.rsplit_once("leases:") {
+        Some((_, "claim")) => ("reports", None),
+        Some((_, "report")) => ("leases", None),
+        Some((_, action @ ("complete" | "fail" | "release"))) => ("leases", Some(action)),
+        _ => return Vec::new(),
+    };
+    let said = |item: &Value| {
+        item.get("action")
+            .and_then(Value::as_str)
+            .map(str::to_owned)
+    };
+    let found = items(request, field).into_iter();
+    found
+        .map(|item| {
+            (
+                action
+                    .map(str::to_owned)
+                    .or_else(|| said(item))
+                    .unwrap_or_default(),
+                item,
+            )
+        })
+        .collect()
+}
+
+/// The number of the job that an item names, if it names it by all three.
+pub(super) fn number_of(item: &Value) -> Option<usize> {
+    let id = item.get("execution_id")?.as_str()?;
+    let number: usize = id.strip_prefix("job-")?.parse().ok()?;
+    let is_exact = item.get("attempt")? == 1 && *item.get("fencing_token")? == token(number);
+    is_exact.then_some(number)
+}
+
+pub(super) const fn token(number: usize) -> usize {
+    1_000 + number
+}
+
+pub(super) fn result(item: &Value, more: Value) -> Value {
+    let mut result = item.clone();
+    if let (Value::Object(into), Value::Object(more)) = (&mut result, more) {
+        into.extend(more);
+    }
+    result
+}
+
+pub(super) fn done(after: Duration, body: Value) -> Answer {
+    Answer::Json {
+        after,
+        status: 200,
+        body,
+    }
+}
+
+pub(super) fn problem(status: u16, code: &str) -> Answer {
+    let body = json!({
+        "type": "about:blank", "status": status, "code": code, "title": code, "detail": "as the case wants it",
+        "retryable": status != 404,
+    });
+    Answer::Json {
+        after: Duration::ZERO,
+        status,
+        body,
+    }
+}

@@ -1,0 +1,82 @@
+//! JSON by pointers: what the inputs of a form are named by.
+//!
+//! Callers: `form`.
+
+use std::collections::BTreeMap;
+
+use punctual_wire::Json;
+use serde::Serialize;
+
+use crate::actions::{Field, Kind};
+use crate::show;
+
+/// JSON that is put together by pointers. What it is made from keeps its text, long numbers and the order of members included.
+#[derive(Clone, Debug, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Node {
+    Object(BTreeMap<String, Node>),
+    Whole(Json),
+}
+
+impl Node {
+    /// An object, of which each member is whole; without members if `json` is none.
+    pub(crate) fn opened(json: &Json) -> BTreeMap<String, Self> {
+        let members: BTreeMap<String, Json> = serde_json::from_str(json.text()).unwrap_or_default();
+        members
+            .into_iter()
+            .map(|(name, json)| (name, Self::Whole(json)))
+            .collect()
+    }
+
+    pub(crate) fn set(&mut self, pointer: &str, value: Json) {
+        let Some(rest) = pointer.strip_prefix('/') else {
+            *self = Self::Whole(value);
+            return;
+        };
+        let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        if let Self::Whole(json) = self {
+            *self = Self::Object(Self::opened(json));
+        }
+        if let Self::Object(members) = self {
+            let member = members
+                .entry(name.to_owned())
+                .or_insert_with(|| Self::Whole(Json::default()));
+            member.set(rest, value);
+        }
+    }
+}
+
+/// What stands at a pointer; nothing at what is none.
+pub(crate) fn at(json: &Json, pointer: &str) -> Option<Json> {
+    let mut names = pointer.strip_prefix('/')?.split('/');
+    names.try_fold(json.clone(), |found, name| {
+        let mut members: BTreeMap<String, Json> = serde_json::from_str(found.text()).ok()?;
+        members.remove(name)
+    })
+}
+
+impl Field {
+    /// A value as the input shows it.
+    pub(crate) fn text_of(&self, object: &Json) -> String {
+        let Some(json) = at(object, self.place).filter(|json| !json.is_null()) else {
+            return String::new();
+        };
+        match serde_json::from_str::<String>(json.text()) {
+            Ok(text) if self.kind != Kind::Json => text,
+            _ => show::json(&json),
+        }
+    }
+
+    /// The value that was typed. What is no number goes as text, and the API says what it wants.
+    pub(crate) fn value_of(&self, text: &str) -> Result<Json, String> {
+        if text.is_empty() {
+            return Ok(Json::default());
+        }
+        let is_number = self.kind == Kind::Number && text.parse::<f64>().is_ok();
+        if is_number || self.kind == Kind::Json {
+            return serde_json::from_str(text)
+                .map_err(|error| format!("This is no JSON: {error}."));
+        }
+        Json::from_value(&text).map_err(|error| error.to_string())
+    }
+}
