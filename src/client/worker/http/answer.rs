@@ -7,6 +7,7 @@ use std::time::Duration;
 use reqwest::StatusCode;
 use serde_json::json;
 
+use super::secrets::Sent;
 use crate::transport::{Response, begun};
 use crate::worker::{Outcome, millis};
 use punctual_wire::{HttpCall, Json, WorkerError};
@@ -21,7 +22,6 @@ const READ: usize = 64 << 10;
 pub(super) struct Answer {
     status: StatusCode,
     kept: Response,
-    is_cut: bool,
 }
 
 impl Answer {
@@ -29,28 +29,25 @@ impl Answer {
         let mut found = Self {
             status: answer.status(),
             kept: begun(&answer),
-            is_cut: false,
         };
-        let mut read = 0;
         while let Some(piece) = answer.chunk().await? {
-            read += piece.len();
-            let room = KEPT - found.kept.body.len();
-            found.is_cut |= piece.len() > room;
-            found.kept.body.extend(piece.iter().take(room));
-            if read > READ {
+            found.kept.body.extend(piece);
+            if found.kept.body.len() > READ {
                 break;
             }
         }
         Ok(found)
     }
 
-    pub(super) fn outcome(&self, call: &HttpCall, took: Duration) -> Outcome {
+    pub(super) fn outcome(&self, call: &HttpCall, sent: &Sent, took: Duration) -> Outcome {
         let number = self.status.as_u16();
+        // Cut afterwards: half a secret would not be found.
+        let body = sent.hide(&String::from_utf8_lossy(&self.kept.body));
         let details = json!({
             "status": number,
             "took_ms": millis(took),
-            "output": String::from_utf8_lossy(&self.kept.body),
-            "output_truncated": self.is_cut,
+            "output": body.get(..body.floor_char_boundary(KEPT)),
+            "output_truncated": body.len() > KEPT,
         });
         let is_expected = match &call.expect {
             Some(expected) if !expected.is_empty() => expected.contains(&number),
@@ -63,7 +60,11 @@ impl Answer {
         let retryable = !is_final || call.retry_on.iter().flatten().any(|n| *n == number);
         let message = match self.kept.header("location") {
             Some(to) if self.status.is_redirection() => {
-                format!("{}: it redirects to {to}; call that instead", self.status)
+                format!(
+                    "{}: it redirects to {}; call that instead",
+                    self.status,
+                    sent.hide(to)
+                )
             }
             _ => self.status.to_string(),
         };

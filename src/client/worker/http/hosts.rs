@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
-/// How long a call waits for its host before it makes room for others.
+/// Calls wait for a host that has taken one within this time. If each waited as long by itself, a thousand calls of a host that
+/// hangs would keep all other slots for as many seconds.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// Hosts without a call under way that are remembered.
 const IDLE_MAX: usize = 256;
@@ -19,7 +21,14 @@ const IDLE_MAX: usize = 256;
 pub(super) struct Hosts {
     /// Calls that one host may have at a time.
     share: usize,
-    free: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    free: Mutex<BTreeMap<String, Host>>,
+}
+
+#[derive(Clone, Debug)]
+struct Host {
+    places: Arc<Semaphore>,
+    /// When a call got a place last.
+    entered: Instant,
 }
 
 impl Hosts {
@@ -33,16 +42,28 @@ impl Hosts {
 
     /// Waits for a place; `None`: the host has its share, and none ended in time.
     pub(super) async fn enter(&self, host: &str) -> Option<OwnedSemaphorePermit> {
-        let places = {
+        let Host { places, entered } = {
             let mut free = self.free.lock();
             if free.len() > IDLE_MAX {
-                free.retain(|_, places| places.available_permits() < self.share);
+                free.retain(|_, host| host.places.available_permits() < self.share);
             }
-            let places = free.entry(host.to_owned());
-            Arc::clone(places.or_insert_with(|| Arc::new(Semaphore::new(self.share))))
+            let new = || Host {
+                places: Arc::new(Semaphore::new(self.share)),
+                entered: Instant::now(),
+            };
+            free.entry(host.to_owned()).or_insert_with(new).clone()
         };
-        let place = tokio::time::timeout(PATIENCE, places.acquire_owned()).await;
-        place.ok()?.ok()
+        let place = match Arc::clone(&places).try_acquire_owned() {
+            Ok(place) => place,
+            Err(_) => tokio::time::timeout_at(entered + PATIENCE, places.acquire_owned())
+                .await
+                .ok()?
+                .ok()?,
+        };
+        if let Some(host) = self.free.lock().get_mut(host) {
+            host.entered = Instant::now();
+        }
+        Some(place)
     }
 }
 
@@ -58,7 +79,11 @@ mod tests {
             held.extend(hosts.enter("slow").await);
         }
         assert_eq!(held.len(), 6);
-        assert!(hosts.enter("slow").await.is_none());
+        let began = Instant::now();
+        for _ in 0..100 {
+            assert!(hosts.enter("slow").await.is_none());
+        }
+        assert!(began.elapsed() < 2 * PATIENCE, "only the first one waits");
         assert!(hosts.enter("other").await.is_some());
         held.pop();
         assert!(hosts.enter("slow").await.is_some());

@@ -36,7 +36,7 @@ mod secrets;
 use answer::Answer;
 use hosts::Hosts;
 use places::{Places, Resolver};
-use secrets::Secrets;
+use secrets::{Secrets, Sent};
 
 /// Time for the whole answer, unless the call says another.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,7 +107,8 @@ impl HttpHandler {
     }
 
     async fn call(&self, lease: &Lease, call: &HttpCall) -> Outcome {
-        let request = match self.prepare(lease, call) {
+        let mut sent = Sent::default();
+        let request = match self.prepare(lease, call, &mut sent) {
             Ok(request) => request,
             Err(refused) => return refused,
         };
@@ -122,13 +123,18 @@ impl HttpHandler {
         let timeout = call.timeout.map_or(TIMEOUT, |span| span.0.to_duration());
         let answered = async { Answer::read(self.http.execute(request).await?).await };
         match tokio::time::timeout(timeout, answered).await {
-            Ok(Ok(answer)) => answer.outcome(call, began.elapsed()),
+            Ok(Ok(answer)) => answer.outcome(call, &sent, began.elapsed()),
             Ok(Err(error)) => Outcome::fail("Connection", chain(&error)),
             Err(_) => Outcome::fail("Timeout", format!("no answer within {timeout:?}")),
         }
     }
 
-    fn prepare(&self, lease: &Lease, call: &HttpCall) -> Result<reqwest::Request, Outcome> {
+    fn prepare(
+        &self,
+        lease: &Lease,
+        call: &HttpCall,
+        sent: &mut Sent,
+    ) -> Result<reqwest::Request, Outcome> {
         let url = url_of(call)?;
         self.places
             .check(&lease.tenant, &url)
@@ -139,7 +145,7 @@ impl HttpHandler {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
         }
         add_context(&mut headers, lease);
-        self.add_given(&mut headers, &lease.tenant, call)?;
+        self.add_given(&mut headers, &lease.tenant, call, sent)?;
         if let Some(name) = &call.sign {
             let secret = self.secrets.value(&lease.tenant, name);
             let secret = secret.map_err(no_secret)?;
@@ -160,6 +166,7 @@ impl HttpHandler {
         headers: &mut HeaderMap,
         tenant: &str,
         call: &HttpCall,
+        sent: &mut Sent,
     ) -> Result<(), Outcome> {
         for (name, text) in call.headers.iter().flatten() {
             let lower = name.to_ascii_lowercase();
@@ -170,7 +177,7 @@ impl HttpHandler {
             }
             let parsed = HeaderName::from_bytes(lower.as_bytes());
             let parsed = parsed.map_err(|_| wrong(format!("http.headers: {name:?} is no name")))?;
-            let value = self.secrets.fill(tenant, text).map_err(no_secret)?;
+            let value = self.secrets.fill(tenant, text, sent).map_err(no_secret)?;
             let value = HeaderValue::from_str(&value);
             let mut value = value
                 .map_err(|_| wrong(format!("http.headers: {name} holds what no header may")))?;

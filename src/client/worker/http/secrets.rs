@@ -17,6 +17,29 @@ const VARIABLE: &str = "PUNCTUAL_SECRET_";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Secrets(pub(super) Option<PathBuf>);
 
+/// The secrets that one call carries. Servers repeat them ("no such key: …"), and answers are kept in the history.
+#[derive(Default)]
+pub(super) struct Sent(Vec<String>);
+
+impl Sent {
+    /// `text` without them, as they are or as JSON and URLs write them.
+    pub(super) fn hide(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for secret in self.0.iter().filter(|secret| !secret.is_empty()) {
+            let in_json = secret.replace('\\', "\\\\").replace('"', "\\\"");
+            for form in [
+                secret,
+                &in_json,
+                &in_json.replace('/', "\\/"),
+                &crate::segment(secret),
+            ] {
+                text = text.replace(form, "[secret]");
+            }
+        }
+        text
+    }
+}
+
 impl Secrets {
     /// What a secret of a tenant holds now, without the line end.
     pub(super) fn value(&self, tenant: &str, name: &str) -> Result<String, String> {
@@ -45,15 +68,17 @@ impl Secrets {
         Ok(text.trim_end_matches(['\r', '\n']).to_owned())
     }
 
-    /// Puts values in the place of `${NAME}`.
-    pub(super) fn fill(&self, tenant: &str, text: &str) -> Result<String, String> {
+    /// Puts values in the place of `${NAME}`, and notes them in `sent`.
+    pub(super) fn fill(&self, tenant: &str, text: &str, sent: &mut Sent) -> Result<String, String> {
         let (mut filled, mut rest) = (String::new(), text);
         while let Some((before, after)) = rest.split_once("${") {
             let Some((name, after)) = after.split_once('}') else {
                 break;
             };
             filled.push_str(before);
-            filled.push_str(&self.value(tenant, name)?);
+            let value = self.value(tenant, name)?;
+            filled.push_str(&value);
+            sent.0.push(value);
             rest = after;
         }
         filled.push_str(rest);
@@ -131,7 +156,12 @@ mod tests {
             ("none", "none"),
             ("$5 {a} ${open", "$5 {a} ${open"),
         ] {
-            assert_eq!(secrets.fill("default", text).as_deref(), Ok(expected));
+            assert_eq!(
+                secrets
+                    .fill("default", text, &mut Sent::default())
+                    .as_deref(),
+                Ok(expected)
+            );
         }
         std::fs::create_dir_all(dir.join("acme")).unwrap();
         std::fs::write(dir.join("acme/api_key"), "theirs").unwrap();
@@ -142,7 +172,7 @@ mod tests {
         );
         for name in ["absent", "", "../api_key", "a/b", "."] {
             let refused = secrets
-                .fill("default", &format!("${{{name}}}"))
+                .fill("default", &format!("${{{name}}}"), &mut Sent::default())
                 .unwrap_err();
             assert!(!refused.contains("s3cret"), "{refused}");
         }
