@@ -496,7 +496,7 @@ fn prepare(dir: &Path, own: &Place, founders: &[Place], extra: &str) -> Result<N
 }
 
 /// Ports that were free a moment ago.
-fn free_ports(count: usize) -> Result<Vec<u16>, String> {
+pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, String> {
     let mut held = Vec::new();
     for _ in 0..count {
         let listener = TcpListener::bind("127.0.0.1:0").map_err(|e| e.to_string())?;

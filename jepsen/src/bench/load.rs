@@ -16,15 +16,30 @@ pub fn payload_of(i: usize) -> Value {
     let mut state = u64::try_from(i).unwrap_or(u64::MAX);
     let mut text = String::new();
     while text.len() < 89 {
-        // SplitMix64: cheap, and good enough to look like other people's data.
-        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        text.push_str(&format!("{:016x}", z ^ (z >> 31)));
+        text.push_str(&format!("{:016x}", draw(&mut state)));
     }
     text.truncate(89);
     json!({"text": text})
+}
+
+/// SplitMix64: cheap, and good enough to look like other people's data.
+const fn draw(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mut z = *state;
+    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    z ^ (z >> 31)
+}
+
+/// `bytes` of text that hardly compresses and that no other `i` has.
+pub(super) fn noise(i: usize, bytes: usize) -> String {
+    let mut state = u64::try_from(i).unwrap_or(u64::MAX);
+    let drawn = std::iter::repeat_with(|| draw(&mut state).to_le_bytes()).flatten();
+    // Between the quote and the backslash, which JSON would escape.
+    drawn
+        .take(bytes)
+        .map(|byte| char::from(b'#' + byte % 57))
+        .collect()
 }
 
 /// Now on this machine's wall clock, in milliseconds since the epoch.

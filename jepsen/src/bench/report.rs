@@ -1,5 +1,7 @@
 //! The form of a result: one JSON object a line.
 
+use std::time::Duration;
+
 use serde_json::{Map, Value, json};
 
 use crate::procfs;
@@ -40,6 +42,10 @@ pub fn percentiles(mut values: Vec<u64>) -> Value {
         values.get(place).copied().unwrap_or(0)
     };
     json!({"count": values.len(), "p50": at(500), "p95": at(950), "p99": at(990), "max": at(1_000)})
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// `total` per item, rounded to a tenth.

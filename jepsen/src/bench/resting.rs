@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::bench::load::wall_ms;
-use crate::bench::report::per_item;
+use crate::bench::report::{millis, per_item};
 use crate::bench::workloads::put_schedules;
 use crate::cluster::Cluster;
 use crate::procfs;
@@ -15,7 +15,7 @@ use crate::procfs;
 const IDLE: Duration = Duration::from_secs(10);
 
 /// Once a year, spread over the days, hours and minutes of a month that lies two to eight months ahead.
-fn rule(i: usize) -> Value {
+pub(super) fn rule(i: usize) -> Value {
     let this_month = usize::try_from(wall_ms() / 2_629_746_000 % 12).unwrap_or(0);
     let (minute, hour, day) = (i % 60, i / 60 % 24, 1 + i / 1_440 % 28);
     let month = 1 + (this_month + 2 + i / 40_320 % 6) % 12;
@@ -64,8 +64,4 @@ pub async fn resting(cluster: &mut Cluster, count: usize) -> Result<(String, Val
         "rss_mib_after_restart": again.rss_bytes / 1_048_576,
     });
     Ok((format!("W5 {count} resting schedules"), figures))
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -10,7 +10,7 @@ use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use jepsen::bench::report::{Setting, line};
-use jepsen::bench::{resting, workloads};
+use jepsen::bench::{drills, pages, resting, workloads};
 use jepsen::cluster::{Cluster, binary};
 use serde_json::Value;
 
@@ -23,7 +23,7 @@ struct Options {
     /// Nodes: 1 or 3.
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Workloads, by comma: w1 (with w2), w3, w4, w5, w6.
+    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11.
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -62,28 +62,35 @@ async fn run(options: &Options) -> Result<(), String> {
     let scale = if options.quick { 10 } else { 1 };
     for workload in &options.only {
         // Each workload on a fresh cluster, so that none pays for another's data.
-        let mut cluster = Cluster::start(options.nodes, SETTINGS).await?;
+        let fresh = || Cluster::start(options.nodes, SETTINGS);
         match workload.as_str() {
             "w1" => {
-                let lines = workloads::create_and_drain(&cluster, 50_000 / scale).await?;
+                let lines = workloads::create_and_drain(&fresh().await?, 50_000 / scale).await?;
                 lines.into_iter().for_each(print);
             }
             "w3" => {
-                print(workloads::burst(&cluster, 20_000 / scale).await?);
+                print(workloads::burst(&fresh().await?, 20_000 / scale).await?);
                 if options.full {
-                    print(workloads::burst(&cluster, 100_000 / scale).await?);
+                    print(workloads::burst(&fresh().await?, 100_000 / scale).await?);
                 }
             }
-            "w4" => print(workloads::steady(&cluster, 200, 60 / scale).await?),
+            "w4" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
             "w5" => {
-                print(resting::resting(&mut cluster, 500_000 / scale).await?);
+                print(resting::resting(&mut fresh().await?, 500_000 / scale).await?);
                 if options.full {
-                    let mut fresh = Cluster::start(options.nodes, SETTINGS).await?;
-                    print(resting::resting(&mut fresh, 5_000_000 / scale).await?);
+                    print(resting::resting(&mut fresh().await?, 5_000_000 / scale).await?);
                 }
             }
-            "w6" => print(workloads::every_minute(&cluster, 10_000 / scale, 3).await?),
-            other => return Err(format!("no workload {other:?}: w1, w3, w4, w5, w6")),
+            "w6" => print(workloads::every_minute(&fresh().await?, 10_000 / scale, 3).await?),
+            "w7" => {
+                print(drills::failover(50 / scale, false).await?);
+                print(drills::failover(50 / scale, true).await?);
+            }
+            "w8" => print(drills::rolling_restart(10 / scale).await?),
+            "w9" => print(drills::snapshot(5_000_000_000 / scale as u64).await?),
+            "w10" => print(drills::bulk(1_000_000 / scale).await?),
+            "w11" => print(pages::pages(&fresh().await?, 1_000_000 / scale).await?),
+            other => return Err(format!("no workload {other:?}: w1, or w3 to w11")),
         }
     }
     Ok(())

@@ -1,0 +1,280 @@
+//! W7 to W10: what an operator's bad day costs. Each starts the cluster that it needs, and fails if work is lost or doubled.
+
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::bench::load::{noise, post, spread, submit_batches, wall_ms};
+use crate::bench::report::{millis, percentiles};
+use crate::bench::workloads::{put_schedules, steady};
+use crate::cluster::{Cluster, command, free_ports};
+use crate::history::each_second_once;
+use crate::http::Api;
+use crate::observe::{EXECUTIONS, holdings};
+use crate::procfs;
+use crate::wait::{self, WIDE};
+use crate::watcher::Watchers;
+
+const LONG: Duration = Duration::from_secs(1_800);
+const FAR_MS: u64 = 30 * 86_400_000;
+/// Schedules that fire every second, spread over it, so that a gap shows at its true length.
+const TICKS: usize = 50;
+
+async fn ticking() -> Result<(Cluster, Api), String> {
+    let cluster = Cluster::start(3, "").await?;
+    let api = cluster.api()?;
+    let rule = |i| json!({"every": "1s", "anchor": format!("2026-01-01T00:00:00.{:03}Z", i * 1_000 / TICKS)});
+    put_schedules(&api, "ticks", TICKS, rule).await?;
+    Ok((cluster, api))
+}
+
+/// W7: from the end of a leader to the next grant, `rounds` times. One that `vanishes` is stopped and closes no connection.
+///
+/// # Errors
+/// The first failed call, or an occurrence that was lost or doubled.
+pub async fn failover(rounds: usize, vanishes: bool) -> Result<(String, Value), String> {
+    let (mut cluster, api) = ticking().await?;
+    let watchers = Watchers::start(&api, "ticks", 3);
+    submit_batches(&api, "probe", rounds * 50, |_| None).await?;
+    let hasty = api.clone().with_patience(Duration::from_millis(100));
+    let claim = json!({"worker_id": "probe", "wait_ms": 0, "lease_ms": 3_600_000});
+    let mut gaps = Vec::new();
+    for _ in 0..rounds {
+        // Longer than a node waits between two early elections.
+        sleep(Duration::from_millis(2_100)).await;
+        let leader = cluster.leader(WIDE).await?;
+        let ended = Instant::now();
+        match vanishes {
+            true => cluster.signal(leader, "STOP")?,
+            false => cluster.kill(leader),
+        }
+        for turn in 0.. {
+            let answer = hasty
+                .at(
+                    leader + 1 + turn % 2,
+                    Method::POST,
+                    "/v1/queues/probe/leases:claim",
+                    Some(&claim),
+                )
+                .await;
+            if answer.is_ok_and(|a| a.body["leases"][0].is_object()) {
+                break;
+            }
+            if ended.elapsed() > WIDE {
+                return Err("no grant after the leader's end".into());
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        gaps.push(millis(ended.elapsed()));
+        cluster.kill(leader);
+        cluster.spawn(leader)?;
+        cluster.ready(WIDE).await?;
+    }
+    sleep(Duration::from_secs(2)).await;
+    each_second_once(&watchers.finish().await, TICKS)?;
+    let how = if vanishes { "SIGSTOP" } else { "SIGKILL" };
+    Ok((
+        format!("W7 {how} of the leader, {TICKS} executions a second"),
+        json!({"nodes": 3, "first_grant_ms": percentiles(gaps)}),
+    ))
+}
+
+/// W8: every node is restarted `rounds` times, while `punctual worker` works and `punctual execution submit` submits.
+///
+/// # Errors
+/// A failed submission, an execution that was made or started twice, a node that does not exit with 0.
+pub async fn rolling_restart(rounds: usize) -> Result<(String, Value), String> {
+    let (mut cluster, api) = ticking().await?;
+    let servers = [0, 1, 2].map(|node| cluster.url(node)).join(",");
+    let punctual = |words: &str| {
+        let mut command = tokio::process::Command::from(command());
+        command.args(["--server", &servers]).args(words.split(' '));
+        command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .kill_on_drop(true);
+        command
+    };
+    let _worker = punctual("worker --queue ticks --slots 32 -- true")
+        .spawn()
+        .map_err(|e| e.to_string())?;
+    let is_over = AtomicBool::new(false);
+    let submitting = async {
+        let mut count = 0;
+        while !is_over.load(Ordering::Relaxed) {
+            let status = punctual("execution submit --kind submitted --queue ticks")
+                .status()
+                .await;
+            if !status.is_ok_and(|status| status.success()) {
+                return Err(format!("submission {count} failed"));
+            }
+            count += 1;
+            sleep(Duration::from_millis(50)).await;
+        }
+        Ok(count)
+    };
+    let restarting = async {
+        for node in (0..3).cycle().take(3 * rounds) {
+            cluster.signal(node, "TERM")?;
+            if cluster.exited(node, WIDE).await? != 0 {
+                return Err(cluster.log_tail(node));
+            }
+            cluster.spawn(node)?;
+            cluster.ready(WIDE).await?;
+            sleep(Duration::from_secs(2)).await;
+        }
+        is_over.store(true, Ordering::Relaxed);
+        Ok(())
+    };
+    let (submitted, ()) = tokio::try_join!(submitting, restarting)?;
+    sleep(Duration::from_secs(2)).await;
+    let all = holdings(&api, 0).await?;
+    let made = all
+        .iter()
+        .filter(|it| it["kind"] == "submitted" && it["state"] == "succeeded")
+        .count();
+    let twice = all
+        .iter()
+        .filter(|it| it["attempts_started"].as_u64() > Some(1))
+        .count();
+    if made != submitted || twice > 0 {
+        return Err(format!(
+            "{made} of {submitted} submissions succeeded; {twice} executions started twice"
+        ));
+    }
+    let late = percentiles(
+        all.iter()
+            .filter_map(|it| it["lateness_ms"].as_u64())
+            .collect(),
+    );
+    let figures =
+        json!({"nodes": 3, "restarts": 3 * rounds, "submitted": submitted, "lateness_ms": late});
+    Ok(("W8 rolling restarts".into(), figures))
+}
+
+/// Submits large payloads that do not compress, until the state of node 0 has `bytes`.
+async fn fill(cluster: &Cluster, bytes: u64) -> Result<(), String> {
+    const ROUND: usize = 200;
+    for round in 0.. {
+        if procfs::bytes_below(&cluster.data_dir(0).join("state")) >= bytes {
+            break;
+        }
+        let api = cluster.api()?;
+        spread(ROUND, 4, move |i| {
+            let api = api.clone();
+            let body = json!({"kind": "bench", "delay": "30d", "payload": noise(round * ROUND + i, 200_000)});
+            async move { post(&api, EXECUTIONS, &body).await.map(drop) }
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+/// W9: an empty node gets `bytes` of state by snapshot: how fast, and with how much more memory on either side.
+///
+/// # Errors
+/// The first failed call.
+pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
+    let port = free_ports(1)?.pop().unwrap_or(0);
+    let settings =
+        format!("peer_listen = \"127.0.0.1:{port}\"\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
+    let mut cluster = Cluster::start(1, &settings).await?;
+    fill(&cluster, bytes).await?;
+    let api = cluster.api()?;
+    api.at(0, Method::POST, "/v1/cluster:snapshot", None)
+        .await?
+        .success()?;
+    // Memory that loading left behind would hide what sending takes.
+    cluster.kill(0);
+    cluster.spawn(0)?;
+    cluster.ready(WIDE).await?;
+    let new = cluster.prepare_joining(2, "").await?;
+    cluster.spawn(new)?;
+    sleep(Duration::from_secs(3)).await;
+    let memory = || {
+        [0, new].map(|node| {
+            cluster
+                .pid(node)
+                .map_or(0, |pid| procfs::usage(pid).rss_bytes)
+        })
+    };
+    let (before, began) = (memory(), Instant::now());
+    let member = json!({"node": 2, "peer": cluster.peer(new), "api": cluster.url(new)});
+    let mut adding = std::pin::pin!(wait::until("a new voter", LONG, || async {
+        api.post("/v1/cluster/members", &member)
+            .await
+            .ok()?
+            .success()
+            .ok()
+    }));
+    let mut most = before;
+    loop {
+        let added = tokio::time::timeout(Duration::from_millis(20), &mut adding).await;
+        let now = memory();
+        most = [0, 1].map(|side| most[side].max(now[side]));
+        if added.ok().transpose()?.is_some() {
+            break;
+        }
+    }
+    let (ms, got) = (
+        millis(began.elapsed()),
+        procfs::bytes_below(&cluster.data_dir(new).join("state")),
+    );
+    let figures = json!({
+        "nodes": 2, "state_mb": got / 1_000_000, "until_voter_ms": ms, "mb_per_second": got / 1_000 / ms.max(1),
+        "sender_extra_mib": (most[0] - before[0]) >> 20, "receiver_extra_mib": (most[1] - before[1]) >> 20,
+    });
+    Ok(("W9 snapshot to an empty node".into(), figures))
+}
+
+/// W10: `count` executions are cancelled by operations. The first is aborted after it has run beside steady work; the second
+/// does the rest, and loses its leader.
+///
+/// # Errors
+/// The first failed call, or counts that do not add up.
+pub async fn bulk(count: usize) -> Result<(String, Value), String> {
+    /// The highest rate that an operation may have.
+    const PACED: u32 = 1_000;
+    let mut cluster = Cluster::start(3, "").await?;
+    let (api, due) = (cluster.api()?, wall_ms() + FAR_MS);
+    submit_batches(&api, "bulk", count, move |_| Some(due)).await?;
+    sleep(Duration::from_secs(10)).await;
+    let quiet = steady(&cluster, 200, 20).await?.1;
+    let begin = async || {
+        let body = json!({"action": "cancel", "filter": {"queue": "bulk"}, "rate": PACED});
+        let begun = post(&api, "/v1/operations", &body).await?;
+        Ok::<_, String>(format!(
+            "/v1/operations/{}",
+            begun["operation"].as_str().unwrap_or_default()
+        ))
+    };
+    let first = begin().await?;
+    let beside = steady(&cluster, 200, 20).await?.1;
+    let aborted = post(&api, &format!("{first}:abort"), &json!({})).await?;
+    let (second, began) = (begin().await?, Instant::now());
+    sleep(Duration::from_secs(2)).await;
+    let leader = cluster.leader(WIDE).await?;
+    cluster.kill(leader);
+    let (ended, _) = wait::until("the end of the operation", LONG, || async {
+        sleep(Duration::from_millis(200)).await;
+        let shown = api.retry(Method::GET, &second, None, WIDE).await.ok()?.body;
+        (shown["state"] != "running").then_some(shown)
+    })
+    .await?;
+    let done: u64 = [&aborted, &ended]
+        .iter()
+        .filter_map(|it| it["done"].as_u64())
+        .sum();
+    if usize::try_from(done) != Ok(count) {
+        return Err(format!("{done} of {count} were cancelled: {ended}"));
+    }
+    let figures = json!({
+        "nodes": 3, "rate": PACED, "done_before_abort": aborted["done"], "rest_ms": millis(began.elapsed()),
+        "lateness_quiet_ms": quiet["lateness_ms"], "lateness_beside_ms": beside["lateness_ms"],
+    });
+    Ok((format!("W10 {count} cancelled in bulk"), figures))
+}

@@ -1,0 +1,119 @@
+//! W11: the console in front of many rows, and of many viewers.
+
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::{Map, Value, json};
+use tokio::time::{Instant, interval, sleep};
+
+use crate::bench::load::{post, spread, submit_batches};
+use crate::bench::report::{per_item, percentiles};
+use crate::bench::resting::rule;
+use crate::bench::workloads::put_schedules;
+use crate::cluster::Cluster;
+use crate::http::Api;
+use crate::observe::{EXECUTIONS, claim};
+
+const VIEWERS: u32 = 300;
+/// How often the overview asks for news, and how many such rounds are watched.
+const REFRESH: Duration = Duration::from_secs(5);
+const ROUNDS: u32 = 4;
+
+/// Makes dead letters of all that is ready in the queue `dead`.
+async fn fail_all(api: Api, worker: String) -> Result<(), String> {
+    loop {
+        let leases = claim(&api, "dead", &worker, (100, 1_000, 60_000)).await?;
+        if leases.is_empty() {
+            return Ok(());
+        }
+        let item = |l: &Value| {
+            json!({
+                "execution_id": l["execution_id"], "attempt": l["attempt"], "fencing_token": l["fencing_token"],
+                "retryable": false, "error": {"type": "Timeout", "message": "no answer"},
+            })
+        };
+        let items: Vec<Value> = leases.iter().map(item).collect();
+        post(
+            &api,
+            "/v1/leases:fail",
+            &json!({"worker_id": worker, "leases": items}),
+        )
+        .await?;
+    }
+}
+
+/// Loads `count` schedules, ready executions and dead letters each; then time and bytes of every page, and what open pages cost.
+///
+/// # Errors
+/// The first failed call.
+pub async fn pages(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
+    let api = cluster.api()?;
+    put_schedules(&api, "w11", count, rule).await?;
+    submit_batches(&api, "dead", count, |_| None).await?;
+    let failing = api.clone();
+    spread(8, 8, move |n| fail_all(failing.clone(), format!("w{n}"))).await?;
+    submit_batches(&api, "ready", count, |_| None).await?;
+    sleep(REFRESH * ROUNDS).await;
+    let first = async |path: &str, field: &str| {
+        let page = api.get(path).await?.success()?;
+        Ok::<_, String>(
+            page["items"][0][field]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned(),
+        )
+    };
+    let group = first("/v1/tenants/default/dead-letters/groups", "group").await?;
+    let execution = first(EXECUTIONS, "execution_id").await?;
+    let of_tenant = format!(
+        "schedules schedules?prefix=w11-0004 schedules?state=paused schedules/w11-00000007 executions executions?kind=none \
+         executions/{execution} dead-letters dead-letters/{group}"
+    );
+    let others = "/ /queues /queues/ready /tenants /workers /operations /cluster /audit".split(' ');
+    let mut pages = Map::new();
+    for path in others.map(str::to_owned).chain(
+        of_tenant
+            .split(' ')
+            .map(|rest| format!("/t/default/{rest}")),
+    ) {
+        let (mut times, mut bytes) = (Vec::new(), None);
+        for _ in 0..101 {
+            let began = Instant::now();
+            let answer = api.get(&path).await?;
+            times.push(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
+            bytes = answer.number("content-length");
+            answer
+                .success()
+                .map_err(|error| format!("{path}: {error}"))?;
+        }
+        let times = percentiles(times);
+        pages.insert(
+            path,
+            json!({"p50_us": times["p50"], "p99_us": times["p99"], "bytes": bytes}),
+        );
+    }
+    let idle = cpu_percent(cluster, &api, 0).await?;
+    let viewed = cpu_percent(cluster, &api, VIEWERS).await?;
+    let figures = json!({"pages": pages, "idle_cpu_percent": idle, "viewers": VIEWERS, "viewed_cpu_percent": viewed});
+    Ok((
+        format!("W11 the console with {count} schedules, executions and dead letters"),
+        figures,
+    ))
+}
+
+/// What the servers take of one core while so many browsers have the overview open.
+async fn cpu_percent(cluster: &Cluster, api: &Api, viewers: u32) -> Result<f64, String> {
+    let (before, end) = (cluster.usage().cpu_ms, Instant::now() + REFRESH * ROUNDS);
+    let mut turns = interval(REFRESH / viewers.max(1));
+    for _ in 0..viewers * ROUNDS {
+        turns.tick().await;
+        api.at_with(0, Method::GET, "/", None, &[("sec-fetch-dest", "empty")])
+            .await?
+            .success()?;
+    }
+    tokio::time::sleep_until(end).await;
+    Ok(per_item(
+        cluster.usage().cpu_ms - before,
+        (REFRESH * ROUNDS).as_secs() * 10,
+    ))
+}
