@@ -177,15 +177,30 @@ impl Api {
     /// they may not do.
     #[must_use]
     pub fn may(&self, credential: Credential, call: &str) -> bool {
-        let rights = match credential {
-            Credential::Token(hash) => self.rights_of(&hash),
-            _ if self.config.login == Login::Required => None,
-            _ => Some(Rights::everything()),
-        };
+        let rights = self.rights_by(credential);
         let route = self.routes.iter().find(|route| route.id == call);
         rights
             .zip(route)
             .is_some_and(|(rights, route)| rights.may(route.right()))
+    }
+
+    /// A text that is the same for all callers who see and may do the same; `None`: the caller is not let in.
+    #[must_use]
+    pub fn sight(&self, credential: Credential) -> Option<String> {
+        let token = self.rights_by(credential)?.token;
+        let spec = token.as_ref().map(|token| &token.spec);
+        Some(format!(
+            "{:?}",
+            spec.map(|s| (&s.roles, &s.tenants, &s.queues, s.sees_payloads))
+        ))
+    }
+
+    fn rights_by(&self, credential: Credential) -> Option<Rights> {
+        match credential {
+            Credential::Token(hash) => self.rights_of(&hash),
+            _ if self.config.login == Login::Required => None,
+            _ => Some(Rights::everything()),
+        }
     }
 
     /// The OpenAPI document, made when it is first asked for.

@@ -30,6 +30,8 @@ const NO_ROUTE: &str = "none";
 punctual_leader::metrics! {
     /// Metrics that every node has of itself.
     NodeMetric {
+        LastSuccess: Gauge "schedule_last_success_timestamp_seconds" Seconds ["tenant" "schedule"]
+            "When an execution of the schedule succeeded last, since 1970; 0: never. Of the first 500 schedules by tenant and name; any schedule can give the notice `not_succeeded_within`.";
         OldestReady: Gauge "oldest_ready_age_seconds" Seconds ["queue"]
             "How long the oldest ready execution has been waiting for a worker, by queue."
             => "Page when it passes what your jobs can bear: there are too few workers, or the queue is paused or at its limit. `punctual queue stats QUEUE` tells.";

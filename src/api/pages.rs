@@ -25,8 +25,6 @@ pub struct Visit {
     pub has_origin: bool,
     /// A script asks for the newest state of a page that is shown already.
     pub is_refresh: bool,
-    /// The `ETag` of what the browser has.
-    pub known: Option<String>,
 }
 
 impl Visit {
@@ -37,7 +35,6 @@ impl Visit {
             cookies: text("cookie").unwrap_or_default().to_owned(),
             has_origin: text("origin").is_some(),
             is_refresh: text("sec-fetch-dest") == Some("empty"),
-            known: text("if-none-match").map(str::to_owned),
             request,
         }
     }

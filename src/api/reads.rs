@@ -15,10 +15,12 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rt::blocking;
 use punctual_base::time::Timestamp;
+use punctual_base::time::duration;
 use punctual_base::width;
 use punctual_calendar::Compiled;
 use punctual_model::command::outcome::Refusal;
-use punctual_model::schedule::{Schedule, ScheduleStatus, SkipRecord};
+use punctual_model::policy::Overlap;
+use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
 use punctual_planner::identity;
 use punctual_state::reader::{Found, Reader};
 use punctual_state::resident::Resident;
@@ -145,6 +147,31 @@ pub fn show_execution(
     execution::execution_out(found, &shown)
 }
 
+/// A warning if an execution that backs off would keep the occurrences after `next` from running: after an outage of what the
+/// job needs, the schedule would stay silent for up to a whole backoff.
+fn long_retries(spec: &ScheduleSpec, rule: &Compiled, next: Timestamp) -> Option<wire::Warning> {
+    if matches!(spec.overlap.policy, Overlap::Allow | Overlap::CancelRunning)
+        || rule.after_end().is_some()
+    {
+        return None;
+    }
+    let period = rule.next(next)?.nominal.since(next);
+    let is_long = spec.template.retry.outlasts(period)
+        && spec
+            .template
+            .timeouts
+            .total
+            .is_none_or(|total| total > period);
+    is_long.then(|| wire::Warning {
+        code: "retries_outlast_period".to_owned(),
+        detail: format!(
+            "while a failed execution is retried, the overlap policy keeps the next ones from running: lower \
+             retry.max_attempts, or set retry.max_elapsed to {}",
+            duration::format(period)
+        ),
+    })
+}
+
 impl Api {
     /// A stored rule, ready to be asked.
     ///
@@ -184,10 +211,14 @@ impl Api {
     ) -> wire::Schedule {
         let compiled = self.compiled(tenant, row).ok();
         let local = |at: Timestamp| compiled.as_ref().map(|c| c.local(at));
-        let warnings = compiled
+        let mut warnings = compiled
             .as_ref()
             .map(|c| rule::warnings(c, resident.applied.now))
             .unwrap_or_default();
+        let planned = compiled.as_ref().zip(status.next);
+        warnings.extend(
+            planned.and_then(|(rule, next)| long_retries(&row.spec, rule, next.nominal_at)),
+        );
         let shown = schedule::Shown {
             tenant,
             queue: lease::queue_name_of(resident, row.queue),

@@ -36,6 +36,7 @@ mod nodes;
 mod notices;
 mod operations;
 mod overlaps;
+mod overview;
 mod reach;
 mod schedules;
 mod system;

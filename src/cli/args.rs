@@ -11,9 +11,10 @@ use super::failure::Failure;
 use super::output::{Color, Format};
 use super::{
     audit, backup, brake, cluster, execution, exit, import, key, kind, operation, preview, queue,
-    schedule, tenant, token, worker, workers,
+    schedule, tenant, token, workers,
 };
-use punctual_base::time::duration;
+use punctual_base::rt::SystemClock;
+use punctual_base::time::{Clock, Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Client, Options};
 use punctual_wire::{Instant, Pause};
 
@@ -24,7 +25,6 @@ use punctual_wire::{Instant, Pause};
     version,
     about,
     after_help = exit::table(),
-    propagate_version = true,
     subcommand_required = true,
     arg_required_else_help = true
 )]
@@ -52,6 +52,10 @@ pub struct Arguments {
         help_heading = "Output"
     )]
     pub(super) color: Color,
+
+    /// Show it again every two seconds, until Ctrl-C; for commands that only read.
+    #[arg(long, global = true, help_heading = "Output")]
+    pub(super) watch: bool,
 
     #[command(subcommand)]
     pub(super) noun: Noun,
@@ -163,6 +167,8 @@ impl Connection {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Noun {
+    /// What needs you, and how the last hour went.
+    Status,
     /// Run a node.
     Serve(Box<super::serve::Serve>),
     /// What a node would go by: check it, or print it.
@@ -192,11 +198,9 @@ pub(super) enum Noun {
     /// Who shares the cluster, with what bounds.
     #[command(subcommand)]
     Tenant(tenant::Verb),
-    /// Run a command for every execution of a queue.
-    Worker(worker::Run),
-    /// Workers that the cluster has seen.
-    #[command(subcommand)]
-    Workers(workers::Verb),
+    /// Run a command for every execution of a queue; see and drain workers.
+    #[command(alias = "workers")]
+    Worker(Box<workers::Words>),
     /// Who may call, and what: tokens and their roles.
     #[command(subcommand)]
     Token(token::Verb),
@@ -217,12 +221,15 @@ pub(super) enum Noun {
     /// Offline work on a node's data.
     #[command(subcommand)]
     Store(super::store::Verb),
-    /// Print a script that completes words in a shell.
+    /// Print a script that completes commands and names: source <(punctual completions bash)
     Completions {
-        /// The shell.
+        /// Which shell it is for.
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
+    /// For the script of `completions`: names that the last word may become.
+    #[command(hide = true)]
+    Names { words: Vec<String> },
 }
 
 /// Why, and how long, a queue, tenant, kind or the cluster is paused.
@@ -252,10 +259,55 @@ pub(super) fn span(text: &str) -> Result<Duration, String> {
         .map_err(|e| e.to_string())
 }
 
+/// Reads a time that has passed, for clap: an instant, how long ago it was, or the last time that this machine's clock showed so.
+pub(super) fn past(text: &str) -> Result<Instant, String> {
+    past_at(text, SystemClock.wall(), &jiff::tz::TimeZone::system()).ok_or_else(|| {
+        "write how long ago (12h), a time of day (18:00), or an instant (2026-03-01T18:00:00Z)"
+            .to_owned()
+    })
+}
+
+fn past_at(text: &str, now: Timestamp, zone: &jiff::tz::TimeZone) -> Option<Instant> {
+    if let Ok(ago) = duration::parse(text) {
+        return Some(now.minus(ago).into());
+    }
+    let Ok(time) = jiff::civil::Time::strptime("%H:%M", text) else {
+        return text.parse().ok();
+    };
+    let today = zone
+        .to_datetime(jiff::Timestamp::from_millisecond(now.millis()).ok()?)
+        .date();
+    let on = |day: jiff::civil::Date| zone.to_timestamp(day.to_datetime(time)).ok();
+    let both = [today, today.yesterday().ok()?].into_iter().filter_map(on);
+    both.map(|at| Timestamp::from_millis(at.as_millisecond()))
+        .find(|at| *at <= now)
+        .map(Into::into)
+}
+
 /// Reads `name=value` for clap.
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err("write name=value".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_of_day_is_the_last_one_that_has_passed() {
+        let now = Timestamp::parse_rfc3339("2026-03-02T08:00:00Z").unwrap();
+        let zone = jiff::tz::TimeZone::fixed(jiff::tz::offset(1));
+        for (text, meant) in [
+            ("18:00", "2026-03-01T17:00:00Z"),
+            ("08:30", "2026-03-02T07:30:00Z"),
+            ("12h", "2026-03-01T20:00:00Z"),
+            ("2026-01-01T00:00:00+02:00", "2025-12-31T22:00:00Z"),
+            ("25:00", "nothing"),
+        ] {
+            assert_eq!(past_at(text, now, &zone), meant.parse().ok(), "{text}");
+        }
     }
 }

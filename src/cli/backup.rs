@@ -1,16 +1,15 @@
 //! `punctual backup …`
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
+use super::progress::Progress;
 use super::serve::secrets_of_environment;
 use super::store;
 use crate::backup::{Found, Incoming, Restored, check, list, restore};
@@ -22,8 +21,6 @@ use punctual_base::width;
 use punctual_state::backup::manifest::Manifest;
 use punctual_state::backup::renew::Held;
 
-/// Whoever waits for longer is told how far it is, and as often again.
-const PATIENCE: Duration = Duration::from_secs(2);
 /// Leases shown to people; JSON has all of them.
 const HELD_SHOWN: usize = 100;
 
@@ -98,7 +95,7 @@ async fn create(to: &Path, connection: &Connection, output: &Output) -> Result<C
         false => Some(Incoming::begin(to).map_err(failed)?),
     };
     let mut backup = client.backup().await?;
-    let mut progress = Progress::new(backup.total);
+    let (mut progress, mut came) = (Progress::new(output), 0);
     while let Some(piece) = backup.piece().await? {
         match &mut incoming {
             Some(incoming) => {
@@ -107,8 +104,14 @@ async fn create(to: &Path, connection: &Connection, output: &Output) -> Result<C
             }
             None => output.write_all(&piece).map_err(failed)?,
         }
-        progress.add(width::to_u64(piece.len()), output);
+        came += width::to_u64(piece.len());
+        let total = backup.total.unwrap_or(came);
+        progress.show(
+            Some((came, total)),
+            &format!("{} of {}", size(came), size(total)),
+        );
     }
+    drop(progress);
     let Some(incoming) = incoming else {
         return Ok(Code::Ok);
     };
@@ -124,36 +127,6 @@ async fn create(to: &Path, connection: &Connection, output: &Output) -> Result<C
         )),
     }
     Ok(Code::Ok)
-}
-
-/// How far a transfer is.
-struct Progress {
-    total: Option<u64>,
-    came: u64,
-    told: Instant,
-}
-
-impl Progress {
-    fn new(total: Option<u64>) -> Self {
-        Self {
-            total,
-            came: 0,
-            told: Instant::now(),
-        }
-    }
-
-    fn add(&mut self, bytes: u64, output: &Output) {
-        self.came = self.came.saturating_add(bytes);
-        if self.told.elapsed() < PATIENCE {
-            return;
-        }
-        self.told = Instant::now();
-        let came = size(self.came);
-        output.note(&match self.total {
-            Some(total) => format!("{came} of {}", size(total)),
-            None => came,
-        });
-    }
 }
 
 fn size(bytes: u64) -> String {

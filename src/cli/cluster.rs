@@ -6,6 +6,7 @@ use super::args::PauseArgs;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
+use super::progress::Progress;
 use punctual_client::Client;
 use punctual_wire::{AddMember, Cluster, Pause, TransferLeadership};
 
@@ -72,11 +73,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 api,
                 voter: learner.then_some(false),
             };
-            let answer = client.add_member(&body).await?;
-            output.answer(&answer, |m| {
-                let role = if m.voter { "voter" } else { "learner" };
-                output.line(&format!("node {} is a {role}", m.node));
-            });
+            add(&body, client, output).await?;
         }
         Verb::RemoveMember { node } => {
             // Removing twice does no harm, but a mistyped number should not look like a success.
@@ -117,11 +114,46 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             });
         }
         Verb::Snapshot => {
-            let answer = client.snapshot().await?;
+            let look = async || (None, "writing the snapshot".to_owned());
+            let answer = Progress::new(output)
+                .during(client.snapshot(), look)
+                .await?;
             output.answer(&answer, |_| output.line("snapshot taken"));
         }
     }
     Ok(Code::Ok)
+}
+
+async fn add(body: &AddMember, client: &Client, output: &Output) -> Result<(), Failure> {
+    let node = body.node;
+    let look = async || {
+        joining(node, client)
+            .await
+            .unwrap_or_else(|| (None, format!("node {node} catches up")))
+    };
+    let answer = Progress::new(output)
+        .during(client.add_member(body), look)
+        .await?;
+    output.answer(&answer, |m| {
+        let role = if m.voter { "voter" } else { "learner" };
+        output.line(&format!("node {} is a {role}", m.node));
+    });
+    Ok(())
+}
+
+/// How far a new member is, if the node that answers leads.
+async fn joining(node: u64, client: &Client) -> Option<(Option<(u64, u64)>, String)> {
+    let cluster = client.cluster().await.ok()?.value;
+    let held = cluster
+        .members
+        .iter()
+        .find(|m| m.node == node)?
+        .replicated_index?;
+    let all = cluster.last_log_index?;
+    Some((
+        Some((held, all)),
+        format!("node {node} has {held} of {all} entries"),
+    ))
 }
 
 fn show(cluster: &Cluster, output: &Output) {
@@ -134,6 +166,14 @@ fn show(cluster: &Cluster, output: &Output) {
         Some(false) => "not yet",
         None => "",
     };
+    let paused = cluster.paused.as_ref().map(|p| {
+        format!(
+            "by {} since {} {}",
+            p.by,
+            p.since,
+            p.reason.as_deref().unwrap_or_default()
+        )
+    });
     let totals = &cluster.totals;
     output.record(&[
         (
@@ -143,6 +183,7 @@ fn show(cluster: &Cluster, output: &Output) {
         ("feature level", cluster.feature_level.to_string()),
         ("leader", leader),
         ("in office", in_office.to_owned()),
+        ("paused", paused.unwrap_or_default()),
         ("term", cluster.term.to_string()),
         ("applied", number(cluster.applied_index)),
         ("snapshot", number(cluster.snapshot_index)),

@@ -1,5 +1,7 @@
 //! `punctual execution …`
 
+mod list;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,11 +17,11 @@ use super::http_call::HttpArgs;
 use super::notify::NotifyArgs;
 use super::occurrence::{brief, millis, shown};
 use super::output::Output;
-use super::paging::{self, ListArgs};
-use punctual_client::{Answer, Client, ExecutionFilter};
+use super::retry;
+use punctual_client::{Answer, Client};
 use punctual_wire::{
     Attempt, Cancel, CancelMode, Cancelled, DiscardDeadLetters, Execution, ExecutionState, Instant,
-    Replay, Reschedule, RetryNow, Span,
+    Replay, Reschedule, Span,
 };
 
 /// Wait of a bare `--wait`.
@@ -31,7 +33,7 @@ pub(super) enum Verb {
     /// Submit work, for now or for later.
     Submit(Box<Submit>),
     /// Show many, in order of creation.
-    List(List),
+    List(list::List),
     /// Show one with its attempts.
     Get {
         /// Its id.
@@ -70,14 +72,8 @@ pub(super) enum Verb {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// End its backoff or delay now.
-    Retry {
-        /// Its id.
-        execution: String,
-        /// Why.
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<String>,
-    },
+    /// Run again now: dead letters, and what backs off or waits.
+    Retry(Box<retry::Retry>),
     /// Move its due time, or its next attempt.
     #[command(group = clap::ArgGroup::new("when").required(true))]
     Reschedule {
@@ -118,7 +114,7 @@ pub(super) struct Submit {
     /// The execution as JSON; `-` is standard input. Flags override it.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Its queue.
+    /// The line in which it waits for a worker.
     #[arg(long)]
     queue: Option<String>,
     #[command(flatten)]
@@ -166,26 +162,10 @@ pub(super) struct Submit {
     dry_run: bool,
 }
 
-/// Filters of `execution list`.
-#[derive(Debug, Args)]
-pub(super) struct List {
-    /// Only of this schedule.
-    #[arg(long)]
-    schedule: Option<String>,
-    /// Only dead letters of this group of `dead-letters`.
-    #[arg(long)]
-    group: Option<String>,
-    /// Only those that this operation made.
-    #[arg(long, value_name = "OPERATION")]
-    made_by: Option<String>,
-    #[command(flatten)]
-    list: ListArgs,
-}
-
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
     match verb {
         Verb::Submit(submit) => self::submit(*submit, client, output).await,
-        Verb::List(list) => self::list(list, client, output).await.map(|()| Code::Ok),
+        Verb::List(list) => list::run(list, client, output).await.map(|()| Code::Ok),
         Verb::Get { execution, wait } => match wait {
             Some(wait) => wait_for(&execution, wait, client, output).await,
             None => get(&execution, client, output).await,
@@ -212,12 +192,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let force = Some(force);
             replay(&execution, &Replay { force, reason }, client, output).await
         }
-        Verb::Retry { execution, reason } => {
-            let body = RetryNow { reason };
-            let answer = client.retry_execution_now(&execution, &body).await?;
-            output.answer(&answer, |e| show_moved(e, output));
-            Ok(Code::Ok)
-        }
+        Verb::Retry(which) => retry::run(*which, client, output).await,
         Verb::Reschedule {
             execution,
             due_at,
@@ -271,7 +246,7 @@ async fn cancel(
     Ok(Code::Ok)
 }
 
-async fn replay(
+pub(super) async fn replay(
     execution: &str,
     body: &Replay,
     client: &Client,
@@ -289,7 +264,7 @@ async fn replay(
     Ok(Code::Ok)
 }
 
-fn show_moved(e: &Execution, output: &Output) {
+pub(super) fn show_moved(e: &Execution, output: &Output) {
     let (id, state) = (&e.execution_id, e.state.as_str());
     output.line(&match (e.state, e.next_attempt_at.or(e.due_at)) {
         (ExecutionState::Waiting | ExecutionState::BackingOff, Some(at)) => {
@@ -383,49 +358,6 @@ async fn wait_for(
             });
         }
     }
-}
-
-async fn list(list: List, client: &Client, output: &Output) -> Result<(), Failure> {
-    let fetch = |size, cursor| {
-        let filter = ExecutionFilter {
-            schedule: list.schedule.clone(),
-            group: list.group.clone(),
-            operation: list.made_by.clone(),
-            list: list.list.filter(size, cursor),
-        };
-        async move { client.list_executions(&filter).await }
-    };
-    let headings = [
-        "EXECUTION",
-        "STATE",
-        "SCHEDULE",
-        "KIND",
-        "QUEUE",
-        "DUE",
-        "ATTEMPTS",
-        "LATE",
-        "WAITING FOR",
-    ];
-    paging::list(
-        &list.list.page,
-        output,
-        &headings,
-        fetch,
-        |e: &Execution| {
-            vec![
-                e.execution_id.clone(),
-                e.state.as_str().to_owned(),
-                e.schedule_id.clone().unwrap_or_default(),
-                e.kind.clone(),
-                e.queue.clone(),
-                shown(e.due_at),
-                e.attempts_started.to_string(),
-                e.lateness_ms.map(millis).unwrap_or_default(),
-                e.waiting_for.clone().unwrap_or_default(),
-            ]
-        },
-    )
-    .await
 }
 
 fn show(e: &Execution, output: &Output) {

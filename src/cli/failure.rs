@@ -1,9 +1,23 @@
 //! Why a command failed, for people and for the exit code.
 
+use std::ffi::OsString;
+
 use crate::config::ConfigError;
 use punctual_client::Error;
 
 use super::exit::Code;
+
+/// Fields whose flags have names of their own.
+const RENAMED: &[(&str, &str)] = &[
+    ("/timeouts/attempt", "attempt-timeout"),
+    ("/execution_id", "id"),
+    ("/labels", "label"),
+    ("/http/url", "post"),
+    ("/http/url", "get"),
+    ("/http/url", "call"),
+    ("/http/headers", "header"),
+    ("/notify/http", "notify-post"),
+];
 
 /// A command that failed.
 #[derive(Debug)]
@@ -39,6 +53,40 @@ impl Failure {
             },
             Self::Other(_) => Code::Failed,
         }
+    }
+
+    /// With the flags among `words` in the place of the fields that they filled.
+    pub(super) fn with_flags(mut self, words: &[OsString]) -> Self {
+        let Self::Call(Error::Problem(problem)) = &mut self else {
+            return self;
+        };
+        let is_given = |flag: &String| {
+            words
+                .iter()
+                .any(|word| word.to_str().and_then(|word| word.split('=').next()) == Some(flag))
+        };
+        for place in &mut problem.errors {
+            let pointer = place.pointer.as_str();
+            let renamed = RENAMED
+                .iter()
+                .filter(|(field, _)| pointer.starts_with(field))
+                .map(|(_, flag)| (*flag).to_owned());
+            // `/notify/queue` is --notify-queue, `/rule/cron` is --cron, `/overlap/policy` is --overlap.
+            let parts: Vec<&str> = pointer.split(['/', ':']).skip(1).take(2).collect();
+            let names = renamed
+                .chain([parts.join("-")])
+                .chain(parts.iter().rev().map(|part| (*part).to_owned()));
+            let found = names
+                .map(|name| format!("--{}", name.replace('_', "-")))
+                .find(is_given);
+            if let Some(flag) = found {
+                problem.detail = problem
+                    .detail
+                    .replace(&format!("{pointer}:"), &format!("{flag}:"));
+                place.pointer = flag;
+            }
+        }
+        self
     }
 
     /// For programs: the exit code, the message, and what the server answered.

@@ -9,8 +9,9 @@
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use clap::{CommandFactory, Parser};
+use clap::{ArgMatches, FromArgMatches};
 
 mod args;
 mod audit;
@@ -19,6 +20,7 @@ mod body;
 mod brake;
 mod cluster;
 mod compare;
+mod completions;
 mod config;
 mod conformance;
 mod dead_letters;
@@ -26,6 +28,7 @@ mod execution;
 pub mod exit;
 mod explain;
 mod failure;
+mod help;
 mod http_call;
 mod import;
 mod key;
@@ -37,9 +40,12 @@ mod operation;
 mod output;
 mod paging;
 mod preview;
+mod progress;
 mod queue;
+mod retry;
 mod schedule;
 mod serve;
+mod status;
 mod store;
 mod tenant;
 mod token;
@@ -51,40 +57,97 @@ use args::{Connection, Noun};
 use failure::Failure;
 use output::Output;
 
+/// Verbs that only read, and so may be watched.
+const READS: &[&str] = &[
+    "dead-letters",
+    "explain",
+    "generations",
+    "get",
+    "list",
+    "next",
+    "occurrences",
+    "show",
+    "stats",
+    "status",
+];
+const WATCH_PAUSE: Duration = Duration::from_secs(2);
+
 /// Runs the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    run(std::env::args_os())
+    run(&std::env::args_os().collect::<Vec<_>>())
 }
 
-fn run(words: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments = match Arguments::try_parse_from(words) {
-        Ok(arguments) => arguments,
+fn run(words: &[OsString]) -> ExitCode {
+    let matches = match help::command(words.len() <= 2).try_get_matches_from(words) {
+        Ok(matches) => matches,
         // Help and version are "errors" of clap that belong on standard output.
         Err(error) => return output::usage(&error),
     };
-    let output = Output::to_terminal(arguments.output, arguments.color);
-    match dispatch(arguments, &output) {
-        Ok(code) => code.into(),
-        Err(failure) => {
+    loop {
+        let arguments = match Arguments::from_arg_matches(&matches) {
+            Ok(arguments) => arguments,
+            Err(error) => return output::usage(&error),
+        };
+        let (is_watched, output) = (
+            arguments.watch,
+            Output::to_terminal(arguments.output, arguments.color),
+        );
+        let done = match is_watched {
+            true if !READS.contains(&verb(&matches)) => Err(Failure::usage(
+                "--watch is for commands that only read, such as list, get and status",
+            )),
+            true => dispatch(arguments, output.on_a_new_screen()),
+            false => dispatch(arguments, &output),
+        };
+        let code = done.unwrap_or_else(|failure| {
+            let failure = if output.is_json() {
+                failure
+            } else {
+                failure.with_flags(words)
+            };
             output.failure(&failure);
-            failure.code().into()
+            failure.code()
+        });
+        // Whoever watches a cluster wants to see it come back.
+        if !is_watched
+            || output.is_closed()
+            || !matches!(code, exit::Code::Ok | exit::Code::Unavailable)
+        {
+            return code.into();
         }
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "no runtime lives between two looks"
+        )]
+        std::thread::sleep(WATCH_PAUSE);
     }
+}
+
+/// The last word of the command.
+fn verb(matches: &ArgMatches) -> &str {
+    let below = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
+    below.last().map_or("", |(name, _)| name)
 }
 
 fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure> {
     let connection = arguments.connection;
     match arguments.noun {
         Noun::Completions { shell } => {
-            output.completions(shell, &mut Arguments::command());
+            completions::script(shell, output);
             Ok(exit::Code::Ok)
         }
+        Noun::Names { words } => block_on(async {
+            for name in completions::names(&words).await.unwrap_or_default() {
+                output.line(&name);
+            }
+            Ok(exit::Code::Ok)
+        }),
         Noun::Serve(serve) => serve::run(&serve, output),
         Noun::Config(verb) => config::run(&verb, output),
         Noun::Store(verb) => store::run(&verb, output),
         Noun::Backup(verb) => block_on(backup::run(verb, &connection, output)),
-        Noun::Worker(run) => block_on(worker::run(run, &connection, output)),
+        Noun::Worker(words) => block_on(workers::run(*words, &connection, output)),
         noun => block_on(call(noun, &connection, output)),
     }
 }
@@ -100,7 +163,7 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Kind(verb) => kind::run(verb, &client, output).await,
         Noun::Brake(verb) => brake::run(verb, &client, output).await,
         Noun::Tenant(verb) => tenant::run(verb, &client, output).await,
-        Noun::Workers(verb) => workers::run(verb, &client, output).await,
+        Noun::Status => status::run(&client, output).await,
         Noun::Token(verb) => token::run(verb, &client, output).await,
         Noun::Audit(verb) => audit::run(verb, &client, output).await,
         Noun::Cluster(verb) => cluster::run(verb, &client, output).await,

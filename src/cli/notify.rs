@@ -16,7 +16,7 @@ pub(super) struct NotifyArgs {
     /// Of a brake: brake_engaged, brake_released. May be given several times.
     #[arg(long, value_name = "EVENT", help_heading = HEADING)]
     notify_on: Vec<String>,
-    /// Post notices to this URL, such as an incoming webhook of Slack.
+    /// Post notices to this URL, such as an incoming webhook of Slack; without --notify-on, when it has failed for good.
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     notify_post: Option<String>,
     /// Queue of notices, for a worker of yours.

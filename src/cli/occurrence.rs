@@ -5,6 +5,8 @@
 use clap::Args;
 
 use super::body::Body;
+use punctual_base::rt::SystemClock;
+use punctual_base::time::{Clock, Millis, duration};
 use punctual_wire::{Instant, Json};
 
 /// The fields that name a rule, each with those that only it has; one of them excludes the others.
@@ -100,6 +102,12 @@ pub(super) fn shown(at: Option<Instant>) -> String {
         .unwrap_or_default()
 }
 
+/// How long ago, by this machine's clock, in its largest unit.
+pub(super) fn age(at: Option<Instant>) -> String {
+    at.map(|at| duration::rough(SystemClock.wall().since(at.0)).replace(' ', ""))
+        .unwrap_or_default()
+}
+
 /// The beginning of a payload, result or progress; empty when there is none.
 pub(super) fn brief(json: &Json) -> String {
     match json.is_null() {
@@ -113,6 +121,6 @@ pub(super) fn millis(ms: u64) -> String {
     match ms {
         0..=999 => format!("{ms}ms"),
         1_000..=59_999 => format!("{}.{}s", ms / 1_000, ms % 1_000 / 100),
-        _ => punctual_base::time::duration::format(punctual_base::time::Millis(ms / 1_000 * 1_000)),
+        _ => duration::format(Millis(ms / 1_000 * 1_000)),
     }
 }

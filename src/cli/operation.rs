@@ -2,11 +2,13 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::args::past;
 use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::progress::{Progress, STEP};
 use punctual_client::{Answer, Client, Steer};
 use punctual_wire::{
     Backfill, CancelMode, CreateOperation, ExecutionState, Instant, Operation, OperationAction,
@@ -88,7 +90,7 @@ pub(super) struct Start {
 /// To what.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-struct Filter {
+pub(super) struct Filter {
     /// To all that the tenant has.
     #[arg(long, conflicts_with_all = [
         "schedule", "queue", "kind", "label", "group", "states", "due_from", "due_to", "made_by",
@@ -109,14 +111,14 @@ struct Filter {
     /// Only dead letters of this group of `execution dead-letters`.
     #[arg(long)]
     group: Option<String>,
-    /// Only executions in this state; may be given several times; for cancel.
+    /// Only executions in this state; may be given several times.
     #[arg(long = "state", value_name = "STATE", value_parser = state)]
-    states: Vec<ExecutionState>,
-    /// Only executions that were due at or after this instant.
-    #[arg(long, value_name = "TIME")]
+    pub(super) states: Vec<ExecutionState>,
+    /// Only executions that were due since: 12h (ago), 18:00, or an instant.
+    #[arg(long = "since", alias = "due-from", value_name = "TIME", value_parser = past)]
     due_from: Option<Instant>,
-    /// Only executions that were due before this instant.
-    #[arg(long, value_name = "TIME")]
+    /// Only executions that were due before: written as --since.
+    #[arg(long = "until", alias = "due-to", value_name = "TIME", value_parser = past)]
     due_to: Option<Instant>,
     /// Only executions that this operation made.
     #[arg(long, value_name = "OPERATION")]
@@ -148,7 +150,7 @@ fn state(word: &str) -> Result<ExecutionState, String> {
 
 /// How carefully.
 #[derive(Debug, Args)]
-struct Care {
+pub(super) struct Care {
     /// Most things in a second.
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
@@ -163,7 +165,10 @@ struct Care {
     max_failed: Option<u32>,
     /// Why.
     #[arg(long, value_name = "TEXT")]
-    reason: Option<String>,
+    pub(super) reason: Option<String>,
+    /// Show its progress until it has ended or paused. Ctrl-C leaves it running.
+    #[arg(long, conflicts_with = "dry_run")]
+    wait: bool,
     /// Say how much matches, and show the first of it; change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -233,8 +238,7 @@ async fn start(start: Start, client: &Client, output: &Output) -> Result<(), Fai
         fields.insert("set".to_owned(), set);
     }
     let answer = client.create_operation(&body, care.dry_run).await?;
-    begun(&answer, output);
-    Ok(())
+    follow(answer, care.wait, client, output).await
 }
 
 pub(super) async fn backfill(
@@ -254,8 +258,55 @@ pub(super) async fn backfill(
         max_failed: care.max_failed,
     };
     let answer = client.backfill_schedule(&range.schedule, &body, care.dry_run);
-    begun(&answer.await?, output);
-    Ok(())
+    follow(answer.await?, care.wait, client, output).await
+}
+
+/// Runs the dead letters that match again.
+pub(super) async fn replay(
+    filter: Filter,
+    care: Care,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let all = Start {
+        action: Action::Replay,
+        filter,
+        now: false,
+        set: None,
+        care,
+    };
+    start(all, client, output).await.map(|()| Code::Ok)
+}
+
+/// Says that it has begun; on a terminal, or if asked to `wait`, stays until it has ended or paused.
+async fn follow(
+    mut answer: Answer<Operation>,
+    wait: bool,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let stays = wait || (output.redraws() && !output.is_json());
+    let Some(id) = answer.value.operation.clone().filter(|_| stays) else {
+        begun(&answer, output);
+        return Ok(());
+    };
+    output.note(&format!(
+        "{id} has begun; Ctrl-C leaves it running, `punctual operation abort {id}` ends it"
+    ));
+    let mut progress = Progress::new(output);
+    while answer.value.state == OperationState::Running {
+        let o = &answer.value;
+        let text = format!("{} done, {} left", o.done, count(o.left, o.at_least));
+        progress.show((!o.at_least).then_some((o.done, o.done + o.left)), &text);
+        tokio::time::sleep(STEP).await;
+        answer = client.get_operation(&id).await?;
+    }
+    drop(progress);
+    output.answer(&answer, |o| show(o, output));
+    match answer.value.state {
+        OperationState::Done => Ok(()),
+        state => Err(Failure::other(format!("{id} is {}", word(state)))),
+    }
 }
 
 fn begun(answer: &Answer<Operation>, output: &Output) {

@@ -10,10 +10,12 @@
 
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ValueEnum;
 use parking_lot::Mutex;
 use serde::Serialize;
+use terminal_size::{Width, terminal_size_of};
 
 use super::exit::Code;
 use super::failure::Failure;
@@ -35,9 +37,9 @@ pub(super) enum Color {
     /// On a terminal, unless `NO_COLOR` is set or `TERM` is `dumb`.
     #[default]
     Auto,
-    /// Always.
+    /// Also in pipes and files.
     Always,
-    /// Never.
+    /// Plain text everywhere.
     Never,
 }
 
@@ -47,6 +49,11 @@ type Sink = Mutex<Box<dyn Write + Send>>;
 pub(super) struct Output {
     format: Format,
     color: bool,
+    /// Width of the terminal; `None`: standard output goes elsewhere.
+    columns: Option<usize>,
+    /// The same for standard error.
+    error_columns: Option<usize>,
+    is_closed: AtomicBool,
     out: Sink,
     err: Sink,
 }
@@ -58,12 +65,17 @@ impl Output {
             Color::Never => false,
             Color::Auto => terminal_takes_color(),
         };
-        Self::new(
-            format,
-            color,
-            Box::new(io::stdout()),
-            Box::new(io::stderr()),
-        )
+        let columns = |(width, _): (Width, _)| usize::from(width.0);
+        Self {
+            columns: terminal_size_of(io::stdout()).map(columns),
+            error_columns: terminal_size_of(io::stderr()).map(columns),
+            ..Self::new(
+                format,
+                color,
+                Box::new(io::stdout()),
+                Box::new(io::stderr()),
+            )
+        }
     }
 
     pub(super) fn new(
@@ -75,6 +87,9 @@ impl Output {
         Self {
             format,
             color,
+            columns: None,
+            error_columns: None,
+            is_closed: AtomicBool::new(false),
             out: Mutex::new(out),
             err: Mutex::new(err),
         }
@@ -98,7 +113,7 @@ impl Output {
     pub(super) fn answer<T>(&self, answer: &Answer<T>, show: impl FnOnce(&T)) {
         if self.is_json() {
             let text = answer.text.trim_end();
-            put(&self.out, if text.is_empty() { "{}" } else { text });
+            self.write_line(&self.out, if text.is_empty() { "{}" } else { text });
         } else {
             show(&answer.value);
         }
@@ -107,22 +122,22 @@ impl Output {
     /// A value of our own making.
     pub(super) fn json<T: Serialize + ?Sized>(&self, value: &T) {
         match serde_json::to_string(value) {
-            Ok(text) => put(&self.out, &text),
-            Err(error) => put(&self.err, &format!("error: {error}")),
+            Ok(text) => self.write_line(&self.out, &text),
+            Err(error) => self.write_line(&self.err, &format!("error: {error}")),
         }
     }
 
     /// A line for people on standard output.
     pub(super) fn line(&self, text: &str) {
-        put(&self.out, &self.paint(&clean(text)));
+        self.write_line(&self.out, &self.paint(&clean(text)));
     }
 
     /// A remark on standard error, in either format.
     pub(super) fn note(&self, text: &str) {
-        put(&self.err, &clean(text));
+        self.write_line(&self.err, &clean(text));
     }
 
-    /// Rows under headings; columns as wide as they need.
+    /// Rows under headings; columns as wide as they need, or as the terminal allows.
     pub(super) fn table(&self, headings: &[&str], rows: &[Vec<String>]) {
         let rows: Vec<Vec<String>> = rows
             .iter()
@@ -134,9 +149,12 @@ impl Output {
                 *width = (*width).max(cell.chars().count());
             }
         }
+        if let Some(columns) = self.columns {
+            narrow(&mut widths, columns);
+        }
         let heading: Vec<String> = headings.iter().map(|h| (*h).to_owned()).collect();
         let line = aligned(&heading, &widths);
-        put(
+        self.write_line(
             &self.out,
             &if self.color {
                 format!("\u{1b}[1m{line}\u{1b}[0m")
@@ -145,7 +163,10 @@ impl Output {
             },
         );
         for row in &rows {
-            put(&self.out, &self.paint(&aligned(row, &widths)));
+            self.write_line(&self.out, &self.paint(&aligned(row, &widths)));
+        }
+        if let Some(gone) = headings.get(widths.len()..).filter(|gone| !gone.is_empty()) {
+            self.note(&format!("no room for {}: add | less -S", gone.join(", ")));
         }
     }
 
@@ -172,7 +193,7 @@ impl Output {
     /// What went wrong, on standard error: in lines for people, as one object for programs.
     pub(super) fn failure(&self, failure: &Failure) {
         if self.is_json() {
-            return put(&self.err, &failure.to_json().to_string());
+            return self.write_line(&self.err, &failure.to_json().to_string());
         }
         let mark = if self.color {
             "\u{1b}[31merror:\u{1b}[0m"
@@ -181,7 +202,7 @@ impl Output {
         };
         for (i, line) in failure.lines().iter().enumerate() {
             let line = clean(line);
-            put(
+            self.write_line(
                 &self.err,
                 &if i == 0 {
                     format!("{mark} {line}")
@@ -207,10 +228,36 @@ impl Output {
         out.flush()
     }
 
-    pub(super) fn completions(&self, shell: clap_complete::Shell, command: &mut clap::Command) {
-        let mut script = Vec::new();
-        clap_complete::generate(shell, command, "punctual", &mut script);
-        self.pass_on(false, &script);
+    /// Whether somebody looks at standard error, so that a line can be drawn again there.
+    pub(super) const fn redraws(&self) -> bool {
+        self.error_columns.is_some()
+    }
+
+    /// Puts `text` in the place of the line drawn before.
+    pub(super) fn redraw(&self, text: &str) {
+        if let Some(columns) = self.error_columns {
+            let line = cut(&clean(text), columns.saturating_sub(1));
+            self.pass_on(true, format!("\r\u{1b}[K{line}").as_bytes());
+        }
+    }
+
+    /// Clears the terminal, if this is one.
+    pub(super) fn on_a_new_screen(&self) -> &Self {
+        if self.columns.is_some() {
+            self.pass_on(false, b"\x1b[H\x1b[2J");
+        }
+        self
+    }
+
+    /// Whether the reader has gone (`| head`). That ends the output; there is nobody to tell.
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Relaxed)
+    }
+
+    fn write_line(&self, sink: &Sink, line: &str) {
+        if writeln!(sink.lock(), "{line}").is_err() {
+            self.is_closed.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Colours the words that say how something stands.
@@ -257,17 +304,44 @@ fn terminal_takes_color() -> bool {
     io::stdout().is_terminal() && !set("NO_COLOR") && !dumb
 }
 
+/// Makes a table fit: the widest columns give way, and when all are narrow the last ones go. The first stays whole: it holds
+/// the names that people copy.
+fn narrow(widths: &mut Vec<usize>, columns: usize) {
+    /// A state fits, and of an instant the date, the hour and the minute.
+    const NARROW: usize = 17;
+    while widths.len() > 1 && widths.iter().map(|width| width + 2).sum::<usize>() - 2 > columns {
+        match widths
+            .iter_mut()
+            .skip(1)
+            .max()
+            .filter(|widest| **widest > NARROW)
+        {
+            Some(widest) => *widest -= 1,
+            None => widths.truncate(widths.len() - 1),
+        }
+    }
+}
+
+fn cut(text: &str, width: usize) -> String {
+    match text.chars().count() > width {
+        true => text
+            .chars()
+            .take(width.saturating_sub(1))
+            .chain(['…'])
+            .collect(),
+        false => text.to_owned(),
+    }
+}
+
 fn aligned(cells: &[String], widths: &[usize]) -> String {
     let mut line = String::new();
-    for (i, cell) in cells.iter().enumerate() {
-        if i > 0 {
-            line.push_str("  ");
-        }
-        line.push_str(cell);
-        let fill = widths
-            .get(i)
-            .map_or(0, |w| w.saturating_sub(cell.chars().count()));
-        line.extend(std::iter::repeat_n(' ', fill));
+    for (cell, width) in cells.iter().zip(widths) {
+        line.extend(
+            cut(cell, *width)
+                .chars()
+                .chain(std::iter::repeat(' '))
+                .take(width + 2),
+        );
     }
     line.trim_end().to_owned()
 }
@@ -283,12 +357,6 @@ fn clean(text: &str) -> String {
             }
         })
         .collect()
-}
-
-fn put(sink: &Sink, line: &str) {
-    let mut sink = sink.lock();
-    // A closed pipe (`| head`) ends the output; there is nobody to tell.
-    let _closed = writeln!(sink, "{line}");
 }
 
 #[cfg(test)]
@@ -326,58 +394,4 @@ pub(super) mod testing {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::testing::captured;
-    use super::*;
-
-    #[test]
-    fn tables_are_aligned_without_trailing_blanks() {
-        let (output, out, _) = captured(Format::Table, false);
-        let row = |a: &str, b: &str| vec![a.to_owned(), b.to_owned()];
-        output.table(
-            &["ID", "STATE"],
-            &[row("long-name", "ready"), row("é", "succeeded")],
-        );
-        assert_eq!(
-            out.text(),
-            "ID         STATE\nlong-name  ready\né          succeeded\n"
-        );
-    }
-
-    #[test]
-    fn text_from_elsewhere_cannot_command_the_terminal() {
-        let (output, out, _) = captured(Format::Table, false);
-        output.line("a\u{1b}[2Jb\rc\u{7}");
-        assert_eq!(out.text(), "a\u{fffd}[2Jb\u{fffd}c\u{fffd}\n");
-    }
-
-    #[test]
-    fn colours_are_added_to_states_only_when_wanted() {
-        let (output, out, _) = captured(Format::Table, true);
-        output.line("e1  succeeded  x");
-        assert_eq!(out.text(), "e1  \u{1b}[32msucceeded\u{1b}[0m  x\n");
-    }
-
-    #[test]
-    fn a_problem_shows_detail_place_and_code() {
-        let (output, _, err) = captured(Format::Table, false);
-        let problem = punctual_wire::Problem {
-            status: 422,
-            code: "invalid_request".into(),
-            detail: "Fields are wrong.".into(),
-            errors: vec![punctual_wire::FieldError {
-                pointer: "/rule/cron".into(),
-                code: "cron_syntax".into(),
-                detail: "\"61\" is above 59".into(),
-            }],
-            ..punctual_wire::Problem::default()
-        };
-        let failure = Failure::Call(punctual_client::Error::Problem(Box::new(problem)));
-        output.failure(&failure);
-        assert_eq!(
-            err.text(),
-            "error: Fields are wrong. (422 invalid_request)\n  at /rule/cron: \"61\" is above 59\n"
-        );
-        assert_eq!(failure.code(), Code::Failed);
-    }
-}
+mod tests;

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
 
+use clap::{CommandFactory, Parser};
 use parking_lot::Mutex;
 
 use super::output::testing::captured;

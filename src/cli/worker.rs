@@ -6,11 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::args::{Connection, pair, span};
-use super::conformance;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
@@ -21,7 +20,6 @@ use punctual_client::worker::{self, Handler, Outcome, Settings, Shutdown, Summar
 
 /// What `worker` is given.
 #[derive(Debug, Args)]
-#[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
 The payload is the command's standard input; PUNCTUAL_EXECUTION_ID, _ATTEMPT, _FENCING_TOKEN, _NOMINAL_AT,
 _DUE_AT, _DEADLINE_AT, _QUEUE, _KIND, _TENANT and _SCHEDULE_ID are in its environment.
@@ -29,8 +27,6 @@ Exit 0: succeeded. 75: give it back, try later. 65: failed for good. Anything el
 With --run-payload-commands every code but 0 is a failure, as under cron.
 SIGTERM or SIGINT: claim no more, finish, sign off. A second one: stop the commands too.")]
 pub(super) struct Run {
-    #[command(subcommand)]
-    verb: Option<Verb>,
     /// A queue to serve; several in order of preference. '*' alone: every queue.
     #[arg(long = "queue", short, required = true, value_name = "QUEUE")]
     queues: Vec<String>,
@@ -96,13 +92,6 @@ pub(super) struct Run {
     command: Vec<String>,
 }
 
-/// What else there is to do with workers of one's own.
-#[derive(Debug, Subcommand)]
-enum Verb {
-    /// Play the hard cases of the lease protocol against a worker program of yours.
-    Test(conformance::Test),
-}
-
 impl Run {
     fn source(&self) -> Source {
         if self.run_payload_commands {
@@ -160,9 +149,6 @@ pub(super) async fn run(
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
-    if let Some(Verb::Test(test)) = args.verb {
-        return conformance::run(test, output).await;
-    }
     super::logging::to_stderr("warn", crate::config::LogFormat::Text)?;
     let client = connection.client()?;
     let settings = args.settings();

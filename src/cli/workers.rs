@@ -1,18 +1,32 @@
-//! `punctual workers …`
+//! `punctual worker …`
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
+use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use punctual_client::Client;
+use super::{conformance, worker};
 use punctual_wire::Worker;
 
-/// Verbs of `workers`.
+/// What `worker` is given: a verb, or what `worker run` takes.
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
+pub(super) struct Words {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+    #[command(flatten)]
+    run: worker::Run,
+}
+
 #[derive(Debug, Subcommand)]
-pub(super) enum Verb {
+enum Verb {
+    /// Run a command for every execution of a queue. The word "run" may be left out.
+    Run(Box<worker::Run>),
+    /// Play the hard cases of the lease protocol against a worker program of yours.
+    Test(conformance::Test),
     /// Show the workers that the leader has seen, and what they hold.
     List(PageArgs),
     /// Tell one to claim no more and to end when it has finished.
@@ -27,8 +41,15 @@ pub(super) enum Verb {
     },
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
-    match verb {
+pub(super) async fn run(
+    words: Words,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let client = &connection.client()?;
+    match words.verb.unwrap_or_else(|| Verb::Run(Box::new(words.run))) {
+        Verb::Run(run) => return worker::run(*run, connection, output).await,
+        Verb::Test(test) => return conformance::run(test, output).await,
         Verb::List(page) => {
             let fetch = |_, cursor: Option<String>| async move {
                 client.list_workers(cursor.as_deref()).await

@@ -7,7 +7,9 @@ use futures::{StreamExt as _, stream};
 use super::call::Verdict;
 use super::transport::Body;
 use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{AddMember, Cluster, LeaderClock, Member, TransferLeadership, Transferred};
+use punctual_wire::{
+    AddMember, Cluster, LeaderClock, Member, Overview, TransferLeadership, Transferred,
+};
 
 /// A new member first gets the whole log or a snapshot.
 const MEMBER_WAIT: Duration = Duration::from_secs(300);
@@ -46,6 +48,14 @@ impl Client {
     pub async fn cluster(&self) -> Result<Answer<Cluster>, Error> {
         let call = Call::new(Method::Get, "/v1/cluster");
         self.call(call.query("consistency", Some("stale"))).await
+    }
+
+    /// What needs somebody, and the last hour.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn overview(&self) -> Result<Answer<Overview>, Error> {
+        self.call(Call::new(Method::Get, "/v1/overview")).await
     }
 
     /// Adds an empty node that was started with `join`; answers when it votes.

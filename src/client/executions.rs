@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{Answer, Call, Client, Error, Items, ListFilter, Method, segment};
 use punctual_wire::{
     Cancel, CancelResult, DeadLetterGroups, DiscardDeadLetters, DiscardResults, Execution,
-    Explanation, Page, Replay, Reschedule, RetryNow, SubmitBatchResult,
+    Explanation, Instant, Page, Replay, Reschedule, RetryNow, SubmitBatchResult,
 };
 
 /// Longest wait that one read asks for; longer waits are several reads.
@@ -22,6 +22,10 @@ pub struct ExecutionFilter {
     pub group: Option<String>,
     /// Only executions that this operation made.
     pub operation: Option<String>,
+    /// Only executions that were due at or after this instant.
+    pub due_from: Option<Instant>,
+    /// Only executions that were due before this instant.
+    pub due_to: Option<Instant>,
     /// What lists of schedules and of executions share.
     pub list: ListFilter,
 }
@@ -109,6 +113,9 @@ impl Client {
     ) -> Result<Answer<Page<Execution>>, Error> {
         let call = filter.list.ask(self.tenant_path("executions"));
         let call = call.query("schedule", filter.schedule.as_deref());
+        let call = call
+            .query("due_from", filter.due_from)
+            .query("due_to", filter.due_to);
         let call = call.query("operation", filter.operation.as_deref());
         self.call(call.query("group", filter.group.as_deref()))
             .await

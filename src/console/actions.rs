@@ -117,18 +117,16 @@ const MAX_LEASED: Field = field(
 );
 const DELAY: Field = field("/delay", "In", "Such as 10m. Empty: at once.", Kind::Text);
 
-const NEW_SCHEDULE: [Field; 19] = {
-    let [a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r] = SCHEDULE;
-    let name = field(
+/// Those of a new one but its name.
+const SCHEDULE: &[Field] = NEW_SCHEDULE.split_at(1).1;
+
+const NEW_SCHEDULE: &[Field] = &[
+    field(
         "/schedule_id",
         "Name",
         "Such as billing.close. Empty: one is made up.",
         Kind::Text,
-    );
-    [name, a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r]
-};
-
-const SCHEDULE: [Field; 18] = [
+    ),
     field("/description", "Description", "", Kind::Text),
     field(
         "/rule/cron",
@@ -206,6 +204,18 @@ const SCHEDULE: [Field; 18] = [
         Kind::Text,
     ),
     field(
+        "/http/url",
+        "URL to call",
+        "Instead of kind and payload: a node calls it, and no worker is needed.",
+        Kind::Text,
+    ),
+    field(
+        "/notify/http/url",
+        "When it fails, tell",
+        "A URL to post to, such as an incoming webhook of Slack.",
+        Kind::Text,
+    ),
+    field(
         "/pause_after_failures",
         "Pause after failures",
         "Final failures in a row. Empty: never.",
@@ -255,13 +265,13 @@ const ACTIONS: &[Action] = &[
     Action {
         is_tried: true,
         then: Then::Schedule,
-        ..action("createSchedule", "New schedule", "Created.", &NEW_SCHEDULE)
+        ..action("createSchedule", "New schedule", "Created.", NEW_SCHEDULE)
     },
     Action {
         source: Source::Present("getSchedule"),
         is_tried: true,
         then: Then::Schedule,
-        ..action("patchSchedule", "Edit", "Saved.", &SCHEDULE)
+        ..action("patchSchedule", "Edit", "Saved.", SCHEDULE)
     },
     Action {
         source: Source::Generation,
@@ -271,7 +281,7 @@ const ACTIONS: &[Action] = &[
             "putSchedule",
             "Bring back",
             "It is as it was then.",
-            &SCHEDULE,
+            SCHEDULE,
         )
     },
     action("pauseSchedule", "Pause", "Paused.", &[REASON, UNTIL]),

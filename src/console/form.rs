@@ -19,7 +19,7 @@ use crate::frame::Frame;
 use crate::pages::{drawn, see};
 use crate::pointers::{Node, at};
 use crate::session;
-use crate::show::{self, encoded, is_local};
+use crate::show::{encoded, is_local};
 use crate::visitor::{Refused, Target, Visitor, problem, read};
 
 /// Names that a form has beside its fields.
@@ -28,6 +28,8 @@ const KEY: &str = "idempotency-key";
 const TRY: &str = "try";
 /// Before the name of a field: what it held when the page was drawn.
 const BEFORE: &str = "before:";
+/// In front of a place, in the address: the number that the input holds at first.
+const OFFERED: &str = "offered:";
 /// Pages of definitions that are looked through for an earlier one.
 const GENERATIONS: &str = "100";
 
@@ -212,7 +214,11 @@ impl<'a> Doing<'a> {
     fn inputs(&self, sent: Option<&Fields>, problem: Option<&Problem>) -> Vec<Input> {
         let input = |field: &'static Field| {
             let now = field.text_of(&self.present);
-            let begin = field.text_of(&self.begin);
+            let offered = self
+                .visitor
+                .param(&format!("{OFFERED}{}", field.place))
+                .filter(|_| field.kind == Kind::Number);
+            let begin = offered.map_or_else(|| field.text_of(&self.begin), str::to_owned);
             let typed = sent.and_then(|sent| sent.get(field.place)).map(plain);
             let before = sent
                 .and_then(|sent| sent.get(&format!("{BEFORE}{}", field.place)))
@@ -294,6 +300,11 @@ impl<'a> Doing<'a> {
             }
             match field.value_of(&text) {
                 _ if !field.place.starts_with('/') => query.push((field.place, text)),
+                // A call without its URL is no call, and notices without their call go nowhere.
+                Ok(value) if value.is_null() && field.place.ends_with("/url") => {
+                    let whole = field.place.split('/').nth(1).unwrap_or_default();
+                    body.set(&format!("/{whole}"), value);
+                }
                 Ok(value) => body.set(field.place, value),
                 Err(detail) => problem.errors.push(punctual_wire::FieldError {
                     pointer: field.place.to_owned(),

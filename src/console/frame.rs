@@ -1,8 +1,10 @@
 //! What every page has around it.
 
 use std::fmt;
+use std::sync::Arc;
 
 use askama::filters::HtmlSafe;
+use parking_lot::Mutex;
 use punctual_base::time::Timestamp;
 use punctual_wire::{ExecutionState, Instant, Json, Token};
 
@@ -31,6 +33,7 @@ pub(crate) struct Frame {
     /// Seconds after which the page asks for news; 0: never.
     pub(crate) every: u32,
     now: Timestamp,
+    commands: Arc<Mutex<String>>,
 }
 
 impl Frame {
@@ -40,7 +43,7 @@ impl Frame {
         place: &'static str,
         title: impl Into<String>,
     ) -> Self {
-        let own = match visitor.has_token() {
+        let own = match visitor.has_token() && !visitor.is_refresh() {
             true => visitor.try_get::<Token>("/v1/tokens:self", &[]).await,
             false => None,
         };
@@ -75,6 +78,7 @@ impl Frame {
             done: None,
             every: 0,
             now: visitor.now(),
+            commands: Arc::clone(&visitor.commands),
         }
     }
 
@@ -102,6 +106,11 @@ impl Frame {
         all.into_iter()
             .map(|(address, word)| (address, word, word == self.place))
             .collect()
+    }
+
+    /// The page's reads, as lines for a shell.
+    pub(crate) fn commands(&self) -> String {
+        self.commands.lock().clone()
     }
 
     pub(crate) const fn now_ms(&self) -> i64 {
@@ -143,6 +152,10 @@ impl Frame {
 
     pub(crate) fn ms(&self, ms: &Option<u64>) -> String {
         ms.map(show::measured).unwrap_or_default()
+    }
+
+    pub(crate) fn span(&self, ms: &u64) -> String {
+        show::measured(*ms)
     }
 
     pub(crate) fn between(&self, from: &Option<Instant>, to: &Option<Instant>) -> String {

@@ -9,12 +9,15 @@
 //! 3. Every page is a bounded number of bounded reads, whatever the cluster holds, and works without its script.
 
 mod actions;
+mod commands;
 mod form;
 mod frame;
 mod pages;
 mod pointers;
+mod recent;
 mod session;
 mod show;
+mod svg;
 #[cfg(test)]
 mod tests;
 mod visitor;
@@ -26,6 +29,7 @@ use punctual_api::Api;
 use punctual_api::pages::{Pages, Visit};
 use punctual_api::reply::Reply;
 
+use crate::recent::Recent;
 use crate::visitor::{Refused, Visitor};
 
 const STYLE: &str = include_str!("assets/console.css");
@@ -52,8 +56,11 @@ const PLACES: &[&str] = &[
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Console;
+/// The pages of one node.
+#[derive(Debug, Default)]
+pub struct Console {
+    recent: Arc<Recent>,
+}
 
 impl Pages for Console {
     fn has(&self, path: &str) -> bool {
@@ -62,11 +69,11 @@ impl Pages for Console {
     }
 
     fn answer(&self, api: Arc<Api>, visit: Visit) -> BoxFuture<'static, Reply> {
-        Box::pin(answer(api, visit))
+        Box::pin(answer(api, visit, Arc::clone(&self.recent)))
     }
 }
 
-async fn answer(api: Arc<Api>, visit: Visit) -> Reply {
+async fn answer(api: Arc<Api>, visit: Visit, recent: Arc<Recent>) -> Reply {
     match visit.request.path.as_str() {
         "/console/console.css" => return asset("text/css; charset=utf-8", STYLE),
         "/console/console.js" => return asset("text/javascript; charset=utf-8", SCRIPT),
@@ -74,7 +81,7 @@ async fn answer(api: Arc<Api>, visit: Visit) -> Reply {
     }
     let visitor = Visitor::new(api, visit);
     let answered = match visitor.method() {
-        "GET" | "HEAD" => pages::shown(&visitor).await,
+        "GET" | "HEAD" => shown(&visitor, &recent).await,
         "POST" if visitor.is_from_here() => form::posted(&visitor).await,
         _ => Err(Refused::other_page()),
     };
@@ -89,6 +96,20 @@ async fn answer(api: Arc<Api>, visit: Visit) -> Reply {
         .with("content-security-policy", POLICY)
         .with("referrer-policy", "same-origin")
         .with("cache-control", "private, no-store")
+}
+
+/// The page at the visitor's address; for a refresh, as somebody with the same rights has just seen it.
+async fn shown(visitor: &Visitor, recent: &Recent) -> Result<Reply, Refused> {
+    let key = visitor.shared_as();
+    if let Some(page) = key.as_deref().and_then(|key| recent.get(key)) {
+        return Ok(Reply::raw(200, pages::HTML, page));
+    }
+    let began = tokio::time::Instant::now();
+    let reply = Box::pin(pages::shown(visitor)).await?;
+    if let Some(key) = key.filter(|_| reply.status == 200) {
+        recent.keep(key, began, &reply.body);
+    }
+    Ok(reply)
 }
 
 /// A file that belongs to this version: its address has the version in it.

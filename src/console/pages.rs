@@ -21,7 +21,7 @@ use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 use crate::{form, session};
 
-const HTML: &str = "text/html; charset=utf-8";
+pub(crate) const HTML: &str = "text/html; charset=utf-8";
 /// Rows of a list.
 const ROWS: &str = "50";
 

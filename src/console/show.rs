@@ -7,6 +7,7 @@ use std::fmt;
 
 use askama::filters::HtmlSafe;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use punctual_base::time::duration::rough;
 use punctual_base::time::{Millis, Timestamp, instant};
 use punctual_wire::{ExecutionState, Instant, Json};
 
@@ -84,16 +85,6 @@ impl fmt::Display for Away {
     }
 }
 
-/// A length of time in its largest unit.
-pub(crate) fn rough(span: Millis) -> String {
-    match span.0 / 1_000 {
-        s @ 0..60 => format!("{s} s"),
-        s @ 60..3_600 => format!("{} m", s / 60),
-        s @ 3_600..86_400 => format!("{} h", s / 3_600),
-        s => format!("{} d", s / 86_400),
-    }
-}
-
 /// A measured length of time: `12 ms`, `1.9 s`, `3 m 20 s`.
 pub(crate) fn measured(ms: u64) -> String {
     match ms {
@@ -159,29 +150,6 @@ impl Mark {
             _ => ("bad", '✕'),
         };
         Self::new(class, mark, word)
-    }
-}
-
-impl Mark {
-    /// Without its word, which only readers of screens get.
-    pub(crate) fn alone(self) -> Alone {
-        Alone(self)
-    }
-}
-
-/// A mark whose word stands elsewhere.
-pub(crate) struct Alone(Mark);
-
-impl HtmlSafe for Alone {}
-
-impl fmt::Display for Alone {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Mark { class, mark, word } = &self.0;
-        let word = Escaped(word);
-        write!(
-            f,
-            "<span class=\"state {class}\"><b aria-hidden=\"true\">{mark}</b><i class=\"unseen\">{word}</i></span>"
-        )
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use punctual_api::Api;
 use punctual_api::access::{Credential, hash};
 use punctual_api::call::{Request, parse_query};
@@ -17,8 +18,8 @@ use punctual_base::time::Timestamp;
 use punctual_wire::Problem;
 use serde::de::DeserializeOwned;
 
-use crate::session;
 use crate::show::encoded;
+use crate::{commands, session};
 
 /// Why there is no page.
 pub(crate) enum Refused {
@@ -68,6 +69,8 @@ pub(crate) struct Visitor {
     has_no_leader: AtomicBool,
     /// What this node knows is good enough from now on.
     is_content: AtomicBool,
+    /// The reads so far, as lines for a shell.
+    pub(crate) commands: Arc<Mutex<String>>,
 }
 
 impl Visitor {
@@ -80,7 +83,8 @@ impl Visitor {
         Self {
             query: parse_query(&visit.request.query).unwrap_or_default(),
             has_no_leader: AtomicBool::new(false),
-            is_content: AtomicBool::new(visit.is_refresh),
+            is_content: AtomicBool::new(false),
+            commands: Arc::default(),
             api,
             visit,
             credential,
@@ -109,6 +113,24 @@ impl Visitor {
             true => self.path().to_owned(),
             false => format!("{}?{}", self.path(), kept.join("&")),
         }
+    }
+
+    /// Whether a script asks for the newest state of a page that is shown already. It takes nothing of what is around the page.
+    pub(crate) const fn is_refresh(&self) -> bool {
+        self.visit.is_refresh
+    }
+
+    /// The name under which others may get the same page; `None`: it is for this visitor alone, as forms are.
+    pub(crate) fn shared_as(&self) -> Option<String> {
+        if !self.is_refresh() || self.path().starts_with("/do/") {
+            return None;
+        }
+        Some(format!(
+            "{} {}?{}",
+            self.api.sight(self.credential)?,
+            self.path(),
+            self.visit.request.query
+        ))
     }
 
     /// What was posted.
@@ -190,14 +212,26 @@ impl Visitor {
         })
     }
 
-    /// Reads. Whoever opens a page sees every write before it; a page that refreshes itself is content with what this node
-    /// knows, and so is everybody while there is no leader.
+    /// Reads. Whoever opens a page sees every write before it; while there is no leader, what this node knows.
     pub(crate) async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
         query: &[(&str, &str)],
     ) -> Result<T, Refused> {
-        let is_read = matches!(self.api.routes().find("GET", path), Matched::Route(route, _) if route.access == Access::Read);
+        let Matched::Route(route, parts) = self.api.routes().find("GET", path) else {
+            return Err(Refused::no_page());
+        };
+        let is_read = route.access == Access::Read;
+        if !self.is_refresh() {
+            let address = format!("{path}?{}", query_text(query));
+            let lines = commands::lines(
+                route.id,
+                &parts,
+                address.trim_end_matches('?'),
+                self.has_token(),
+            );
+            self.commands.lock().push_str(&lines);
+        }
         let stale = [query, &[("consistency", "stale")]].concat();
         let is_content = is_read && self.is_content.load(Ordering::Relaxed);
         let reply = self.call(
@@ -255,14 +289,10 @@ impl Visitor {
         headers: &[(&str, String)],
         body: Bytes,
     ) -> Reply {
-        let query: Vec<String> = query
-            .iter()
-            .map(|(name, value)| format!("{name}={}", encoded(value)))
-            .collect();
         let request = Request {
             method: method.to_owned(),
             path: path.to_owned(),
-            query: query.join("&"),
+            query: query_text(query),
             headers: headers
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), value.clone()))
@@ -273,6 +303,13 @@ impl Visitor {
         };
         self.api.answer(request, Origin::Client).await
     }
+}
+
+fn query_text(query: &[(&str, &str)]) -> String {
+    let pairs = query
+        .iter()
+        .map(|(name, value)| format!("{name}={}", encoded(value)));
+    pairs.collect::<Vec<_>>().join("&")
 }
 
 /// Whether a call was refused because nobody leads with a majority behind it.

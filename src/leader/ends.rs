@@ -9,9 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::figures::LeaderMetric;
+use crate::figures::{LeaderMetric, PAIRS_MAX};
 use crate::metric::{Figure, Value};
-use punctual_base::ids::QueueNo;
+use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::outcome::Effect;
 use punctual_model::execution::{AttemptOutcome, ExecutionState, FinalReason};
 use punctual_model::schedule::SkipReason;
@@ -22,6 +22,13 @@ use punctual_store::log::Position;
 pub const QUEUES_MAX: usize = 100;
 /// The label of everything without series of its own. No queue or tenant can be called so.
 pub const OTHER: &str = "_other";
+
+const FINAL: [ExecutionState; 4] = [
+    ExecutionState::Succeeded,
+    ExecutionState::DeadLettered,
+    ExecutionState::Expired,
+    ExecutionState::Cancelled,
+];
 
 /// A way in which work ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,6 +117,8 @@ pub struct Ends {
     since: Option<u64>,
     queues: BTreeMap<QueueNo, Counts>,
     others: Counts,
+    /// By the place of a state in [`FINAL`]; `None`: pairs without room, or whose queue is gone.
+    pairs: BTreeMap<Option<(QueueNo, TenantNo)>, [u64; 4]>,
 }
 
 impl Ends {
@@ -121,6 +130,7 @@ impl Ends {
             since: None,
             queues: BTreeMap::new(),
             others: none_yet(),
+            pairs: BTreeMap::from([(None, [0; 4])]),
         }
     }
 
@@ -153,8 +163,15 @@ impl Ends {
                     queue,
                     state,
                     reason,
+                    tenant,
                     ..
-                } => self.add(*queue, End::Final(*state, *reason), 1),
+                } => {
+                    self.add(*queue, End::Final(*state, *reason), 1);
+                    self.add_to_pair(
+                        Some((*queue, *tenant)),
+                        FINAL.map(|s| u64::from(s == *state)),
+                    );
+                }
                 Effect::NoteSkipped {
                     queue,
                     reason,
@@ -169,6 +186,39 @@ impl Ends {
     pub fn add(&mut self, queue: QueueNo, end: End, count: u64) {
         let value = self.of(queue).entry(end).or_default();
         *value = value.saturating_add(count);
+    }
+
+    fn add_to_pair(&mut self, pair: Option<(QueueNo, TenantNo)>, more: [u64; 4]) {
+        let has_room = self.pairs.len() <= PAIRS_MAX || self.pairs.contains_key(&pair);
+        let counts = self.pairs.entry(pair.filter(|_| has_room)).or_default();
+        for (count, more) in counts.iter_mut().zip(more) {
+            *count += more;
+        }
+    }
+
+    /// Final states by queue and tenant.
+    pub fn list_pairs(&mut self, resident: &Resident) -> Vec<Figure> {
+        let names = |pair: Option<(QueueNo, TenantNo)>| {
+            let (queue, tenant) = pair?;
+            Some((
+                resident.queues.get(&queue)?.id.as_str(),
+                resident.tenants.get(&tenant)?.id.as_str(),
+            ))
+        };
+        for (pair, counts) in std::mem::take(&mut self.pairs) {
+            self.add_to_pair(names(pair).and(pair), counts);
+        }
+        let mut all = Vec::new();
+        for (pair, counts) in &self.pairs {
+            let (queue, tenant) = names(*pair).unwrap_or((OTHER, OTHER));
+            for (state, count) in FINAL.iter().zip(counts) {
+                all.push(
+                    LeaderMetric::TenantFinished
+                        .figure(&[queue, tenant, state.as_str()], Value::Whole(*count)),
+                );
+            }
+        }
+        all
     }
 
     /// The counts of a queue, which has its own while there is room.

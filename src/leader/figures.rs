@@ -11,14 +11,15 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 
 use crate::ends::{Ends, OTHER};
+use crate::hour::Hour;
 use crate::metric::{Figure, Kind, Unit, Value};
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_state::resident::Resident;
 
-/// Pairs of queue and tenant with their own lateness series.
-const PAIRS_MAX: usize = 200;
+/// Pairs of queue and tenant with their own series.
+pub const PAIRS_MAX: usize = 200;
 /// Upper bounds of the lateness buckets, in seconds.
 const BOUNDS: [f64; 12] = [
     0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 30.0, 300.0, 3600.0,
@@ -34,6 +35,8 @@ crate::metrics! {
         Finished: Counter "executions_finished_total" Count ["queue" "state" "reason"]
             "Executions that ended, by final state and reason."
             => "Page on any with state `dead_lettered`: a job has failed for good. `GET /v1/tenants/{tenant}/executions?state=dead_lettered` lists them, and each says in `attempts` what went wrong.";
+        TenantFinished: Counter "tenant_executions_finished_total" Count ["queue" "tenant" "state"]
+            "Executions that ended, by whose they were. Beyond 200 pairs of queue and tenant they are counted together.";
         AttemptsEnded: Counter "attempts_ended_total" Count ["queue" "outcome"]
             "Attempts that ended: what the worker reported, or what took the lease away."
             => "Many `lease_expired`: workers die or do not renew in time. Many `undelivered`: they hang up before they get an answer.";
@@ -112,6 +115,7 @@ pub struct Board {
     lateness: Mutex<Lateness>,
     /// How work ends.
     pub ends: Mutex<Ends>,
+    pub hour: Mutex<Hour>,
     /// Due time of the oldest occurrence that waits.
     pub oldest_due: Mutex<Option<Timestamp>>,
 }
@@ -133,6 +137,7 @@ impl Board {
                 others: Histogram::new(BOUNDS),
             }),
             ends: Mutex::new(Ends::new(node)),
+            hour: Mutex::default(),
             oldest_due: Mutex::new(None),
         }
     }
@@ -191,6 +196,7 @@ impl Board {
         }
         all.extend(self.lateness.lock().list(resident));
         all.extend(self.ends.lock().list(resident));
+        all.extend(self.ends.lock().list_pairs(resident));
         all
     }
 }

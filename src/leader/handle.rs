@@ -9,6 +9,7 @@
 mod call;
 mod reports;
 mod room;
+mod shown;
 mod sink;
 
 use std::sync::Arc;
@@ -207,6 +208,7 @@ impl Leader {
             inbox: shared.inbox.clone(),
             finals: shared.finals.clone(),
             board: Arc::clone(&shared.board),
+            clock: shared.runtime.clock(),
         };
         shared.replica.set_sink(Arc::new(sink));
         let follow = office::follow(Arc::clone(&shared));

@@ -28,6 +28,7 @@ pub mod fair;
 pub mod figures;
 pub mod firing;
 pub mod handle;
+pub mod hour;
 pub mod inbox;
 pub mod levels;
 pub mod lines;

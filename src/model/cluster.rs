@@ -10,7 +10,7 @@ use crate::due::Level;
 use crate::policy::PauseInfo;
 use crate::retention::RetentionClass;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{Kind, Revision};
+use punctual_base::ids::{Kind, Revision, ScheduleId, TenantNo};
 use punctual_base::record;
 use punctual_base::time::Timestamp;
 
@@ -47,9 +47,27 @@ pub struct ClusterState {
     pub raised_to: u16,
     /// The cluster's own number, drawn at random when its level first rose; 0: none yet. Tells it from others of its name.
     pub id: u64,
+    /// The latest schedules that paused themselves or whose alarm sounded, oldest first: where the overview looks, so that it
+    /// needs no scan. They may be well again, or gone.
+    pub troubled: Vec<(TenantNo, ScheduleId)>,
 }
 
 impl ClusterState {
+    /// Bound of [`ClusterState::troubled`].
+    pub const TROUBLED_MAX: usize = 100;
+
+    /// Makes a schedule the latest of [`ClusterState::troubled`].
+    pub fn note_trouble(&mut self, tenant: TenantNo, id: &ScheduleId) {
+        if self.level() < 2 {
+            return;
+        }
+        self.troubled.retain(|(t, s)| (*t, s) != (tenant, id));
+        if self.troubled.len() >= Self::TROUBLED_MAX {
+            self.troubled.remove(0);
+        }
+        self.troubled.push((tenant, id.clone()));
+    }
+
     /// The feature level of the cluster: what its log and state may hold, because every member reads it. Never falls.
     #[must_use]
     pub fn level(&self) -> u16 {
@@ -90,6 +108,7 @@ impl Default for ClusterState {
             revision: Revision::default(),
             raised_to: 0,
             id: 0,
+            troubled: Vec::new(),
         }
     }
 }

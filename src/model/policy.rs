@@ -44,6 +44,20 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
+    /// Whether the backoffs of an execution that keeps failing add up to more than `span`, jitter aside.
+    #[must_use]
+    pub fn outlasts(&self, span: Millis) -> bool {
+        /// Later backoffs are taken to be like this one.
+        const ADDED_UP: u32 = 64;
+        let first = (1..self.max_attempts.min(ADDED_UP)).map(|n| self.backoff(n).0);
+        let later = u64::from(self.max_attempts.saturating_sub(ADDED_UP));
+        let all = first.fold(
+            later.saturating_mul(self.backoff(ADDED_UP).0),
+            u64::saturating_add,
+        );
+        all > span.0 && self.max_elapsed.is_none_or(|most| most > span)
+    }
+
     /// The delay after failure number `n` (1 or more), before jitter: min(max, initial × multiplier^(n−1)),
     /// saturating, in whole milliseconds.
     #[must_use]

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::due::DueKey;
-use crate::execution::ExecutionState;
+use crate::execution::{Execution, ExecutionState};
 use crate::notice::{Alarm, NoticeEvent, Notify, Told};
 use crate::policy::{MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, RetryPolicy, Timeouts};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo};
@@ -17,6 +17,8 @@ use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::SkipReason;
 
+/// Who paused a schedule that failed too often.
+pub const PAUSED_BY_ITSELF: &str = "schedule";
 /// Most outcomes kept in [`ScheduleStatus::recent`].
 pub const RECENT_MAX: usize = 10;
 /// Most specifications kept for `…/generations`.
@@ -185,9 +187,56 @@ pub struct ScheduleStatus {
     pub told: BTreeMap<NoticeEvent, Told>,
     /// The watch over its successes; `None`: nobody asked for one.
     pub alarm: Option<Alarm>,
+    /// Outcomes by the [`DayTally::day_of`] their due time, of [`DayTally::DAYS`] days at most.
+    pub days: BTreeMap<i64, DayTally>,
+    /// Log time of the latest success.
+    pub succeeded_at: Option<Timestamp>,
+}
+
+/// What became of the executions of a schedule that were due on one day. The ledger forgets successes much sooner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DayTally {
+    pub succeeded: u32,
+    /// The longest wait for a first lease.
+    pub worst_lateness: Millis,
+    /// Dead-lettered or expired.
+    pub failed: u32,
+    pub cancelled: u32,
+}
+
+impl DayTally {
+    /// Days that are kept, today included.
+    pub const DAYS: i64 = 35;
+
+    /// Days since 1970 in UTC: apply knows no zones.
+    #[must_use]
+    pub const fn day_of(at: Timestamp) -> i64 {
+        at.millis().div_euclid(86_400_000)
+    }
 }
 
 impl ScheduleStatus {
+    /// Counts an execution that became final at `now` in [`ScheduleStatus::days`].
+    pub fn count_day(&mut self, execution: &Execution, now: Timestamp) {
+        let day = self
+            .days
+            .entry(DayTally::day_of(execution.due_at.min(now)))
+            .or_default();
+        let late = execution.started_at.map(|at| at.since(execution.due_at));
+        day.worst_lateness = day.worst_lateness.max(late.unwrap_or_default());
+        let count = match execution.state {
+            ExecutionState::Succeeded => {
+                self.succeeded_at = Some(now);
+                &mut day.succeeded
+            }
+            ExecutionState::Cancelled => &mut day.cancelled,
+            _ => &mut day.failed,
+        };
+        *count = count.saturating_add(1);
+        self.days
+            .retain(|day, _| DayTally::day_of(now) - day < DayTally::DAYS);
+    }
+
     /// The status of a schedule for which nothing is decided after `cursor` and nothing is planned.
     #[must_use]
     pub const fn new(cursor: Timestamp) -> Self {
@@ -210,6 +259,8 @@ impl ScheduleStatus {
             catching_up: None,
             told: BTreeMap::new(),
             alarm: None,
+            days: BTreeMap::new(),
+            succeeded_at: None,
         }
     }
 }

@@ -104,7 +104,7 @@ pub(super) async fn serve(
         tls: tls.clone(),
         config: api_config(&config, disk_reserve(&config, data.path())),
     });
-    api.show(Arc::new(Console));
+    api.show(Arc::new(Console::default()));
     late.set(Arc::new(Forwarded::new(Arc::clone(&api))));
     let calls = HttpCalls::start(&config, &api, &rt)
         .map_err(|error| NodeError::Config(format!("http_calls: {error}")))?;

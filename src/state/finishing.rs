@@ -285,7 +285,7 @@ fn tell_schedule(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> 
     let key = keys::status(tenant, id);
     status.open.retain(|open| *open != execution.id);
     status.buffered.retain(|buffered| *buffered != execution.id);
-    count_outcome(&mut status, done);
+    count_outcome(context, &mut status, done);
     if execution.state == ExecutionState::Succeeded {
         alarm::restart(context, (tenant, id), &mut status);
     }
@@ -320,7 +320,14 @@ fn known_by<'e>(
 
 /// Totals and recent outcomes. Only a dead letter is a failure, and only a success ends a row of
 /// them: cancelled and expired executions say nothing about the work itself.
-pub(super) fn count_outcome(status: &mut ScheduleStatus, done: &FinalExecution) {
+pub(super) fn count_outcome(
+    context: &Context<'_>,
+    status: &mut ScheduleStatus,
+    done: &FinalExecution,
+) {
+    if context.state.cluster.level() >= 2 {
+        status.count_day(&done.execution, done.finished_at);
+    }
     let total = match done.execution.state {
         ExecutionState::Succeeded => &mut status.succeeded,
         ExecutionState::DeadLettered => &mut status.dead_lettered,

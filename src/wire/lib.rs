@@ -53,6 +53,7 @@ mod lease;
 pub mod limits;
 mod notify;
 mod operation;
+mod overview;
 mod page;
 mod policy;
 mod preview;
@@ -88,6 +89,7 @@ pub use operation::{
     Backfill, CreateOperation, Operation, OperationExecutions, OperationFilter, OperationObstacle,
     OperationState, ScheduleChanges, SteerOperation,
 };
+pub use overview::{Activity, Concern, ConcernObject, Overview, ScheduleDay, ScheduleDays};
 pub use page::{ItemStatus, Page, View};
 pub use policy::{
     BufferDrop, CatchUp, MisfirePolicy, OnCompleted, Overlap, OverlapPolicy, Paused, Rate,

@@ -10,7 +10,8 @@ use crate::{HttpCall, Span};
 #[serde(default)]
 pub struct Notify {
     /// `dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-    /// `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`.
+    /// `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`. Left out beside `http`:
+    /// `failed`; of a brake `brake_engaged`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on: Option<Vec<String>>,
     /// Queue of the notices.

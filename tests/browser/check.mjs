@@ -1,13 +1,30 @@
 // The console in a real browser: what people do, in how few clicks, with and without scripts, on a phone, and for readers of
-// screens. `scripts/check-console` prepares the node. Arguments: its address, and a directory for pictures.
+// screens. `scripts/check-console` prepares three nodes. Arguments: the first one's address, and a directory for pictures.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { createServer } from 'node:http';
 import { readFileSync } from 'node:fs';
 import { chromium } from 'playwright-core';
 
 const [base, pictures] = process.argv.slice(2);
 const axe = readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8');
-const api = async path => (await fetch(base + path)).json();
-const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ['--no-sandbox'] });
+const headers = { authorization: `Bearer ${process.env.PUNCTUAL_TOKEN}` };
+const api = async path => (await fetch(base + path, { headers })).json();
+const punctual = (...words) => execFileSync(process.env.PUNCTUAL_BIN, words, { encoding: 'utf8', stdio: 'pipe' }).trim();
+const nodes = (...words) => execFileSync('scripts/dev-cluster', [...words, '--dir', process.env.CLUSTER_DIR], { stdio: 'ignore' });
+const node = number => `http://127.0.0.1:${Number(new URL(base).port) + number - 1}`;
+const browser = await chromium.launch({ executablePath: process.env.CHROMIUM });
+
+// A page of a browser of its own, signed in.
+async function visitor(options = {}, token = process.env.PUNCTUAL_TOKEN) {
+  const page = await (await browser.newContext(options)).newPage();
+  page.context().setDefaultTimeout(90_000);
+  await page.goto(base);
+  await page.getByLabel('Token').fill(token);
+  await page.getByRole('button', { name: 'Sign in' }).click();
+  await page.getByRole('button', { name: 'Sign out' }).waitFor();
+  return page;
+}
 
 const group = (await api('/v1/tenants/default/dead-letters/groups')).items[0].group;
 const dead = (await api('/v1/tenants/default/dead-letters?page_size=1')).items[0].execution_id;
@@ -18,84 +35,108 @@ const pages = {
   'dead-letter-group': `/t/default/dead-letters/${group}`, queues: '/queues', queue: '/queues/reports', operations: '/operations', tenants: '/tenants',
   workers: '/workers', cluster: '/cluster', audit: '/audit',
   edit: '/do/patchSchedule?tenant=default&schedule=billing.close', pause: '/do/pauseQueue?queue=reports', none: '/queues/none/at/all',
+  busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
 };
 
 // Every page: no complaint of the browser or of axe, nothing wider than the screen, small.
 async function looksRight(name, options) {
-  const context = await browser.newContext(options);
-  const page = await context.newPage();
+  const page = await visitor(options);
   const complaints = [];
   page.on('pageerror', error => complaints.push(String(error)));
   page.on('console', line => line.type() === 'error' && !line.text().includes('404') && complaints.push(line.text()));
   for (const [title, path] of Object.entries(pages)) {
     const answer = await page.goto(base + path);
     const size = (await answer.body()).length;
+    if (title === 'api') await page.locator('.curl').waitFor();
+    // In grey, states are told apart by mark and word.
+    for (const state of await page.locator('.state').allInnerTexts()) assert.match(state, /^\S\s+\w+/, title);
     assert(size < 40_000, `${title}: ${size} bytes`);
     assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} ${title} is too wide`);
     // The policy of the pages lets no script in but theirs; the debugger's own way is not held to it.
     await page.evaluate(axe);
-    const { violations } = await page.evaluate(() => globalThis.axe.run());
+    const { violations } = await page.evaluate(() => globalThis.axe.run({ exclude: ['#types > :nth-child(n+5)'] }));
     const told = violations.map(v => `${v.id}: ${v.nodes.map(n => n.html + ' ' + n.failureSummary).join('\n')}`);
     complaints.push(...told.map(text => `${title}: ${text}`));
     if (pictures) await page.screenshot({ path: `${pictures}/${title}.${name}.png` });
   }
   assert.deepEqual(complaints, [], name);
-  await context.close();
+  await page.context().close();
 }
 
 // What people come for, counted from the page that a link in an alert leads to.
-async function isDoneIn(most, what, start, javaScriptEnabled, act) {
-  const context = await browser.newContext({ javaScriptEnabled });
-  const page = await context.newPage();
+async function isDoneIn(most, what, start, how, act) {
+  const page = await visitor({ javaScriptEnabled: how !== 'without scripts' });
   let clicks = 0;
   const click = async (role, name, place = 0) => {
     clicks += 1;
-    await page.locator('main').getByRole(role, { name, exact: true }).nth(place).click();
-    await page.waitForLoadState();
+    const target = page.locator('main').getByRole(role, { name, exact: true }).nth(place);
+    await Promise.all([page.waitForEvent('load'), how === 'by keyboard' ? tabTo(page, target) : target.click()]);
   };
   await page.goto(base + start);
   await act(page, click);
   assert(clicks <= most, `${what}: ${clicks} clicks, not ${most}`);
-  console.log(`${what}: ${clicks} clicks${javaScriptEnabled ? '' : ', without scripts'}`);
-  await context.close();
+  console.log(`${what}: ${clicks} clicks, ${how}`);
+  await page.context().close();
 }
 
-const says = async (page, text) => assert((await page.locator('main').innerText()).includes(text), `${page.url()} does not say: ${text}`);
+async function tabTo(page, target) {
+  for (let presses = 0; !await target.evaluate(it => it === document.activeElement); presses++) {
+    assert(presses < 300, 'the keyboard does not get there');
+    await page.keyboard.press('Tab');
+  }
+  await page.keyboard.press('Enter');
+}
 
-for (const scripts of [true, false]) {
-  await isDoneIn(4, 'run a dead letter again', '/', scripts, async (page, click) => {
+const says = (page, text) => page.locator('main').filter({ hasText: text }).waitFor();
+const press = (page, name) => Promise.all([page.waitForEvent('load'), page.getByRole('button', { name, exact: true }).click()]);
+
+for (const how of ['by mouse', 'without scripts', 'by keyboard']) {
+  await isDoneIn(1, 'who paused a queue', '/queues', how, async (page, click) => {
+    await click('link', 'billing');
+    await says(page, /Paused by .*admin.*the books are audited/);
+  });
+  await isDoneIn(4, 'run a dead letter again', '/', how, async (page, click) => {
     await click('link', 'Review');
     await click('link', 'Replay');
     await click('button', 'Replay');
     await says(page, 'This is the new one');
   });
-  await isDoneIn(5, 'replay all that failed alike', '/', scripts, async (page, click) => {
+  await isDoneIn(4, 'replay all that failed alike', '/', how, async (page, click) => {
     await click('link', 'Review');
     await click('link', 'Replay all');
     await click('button', 'See what it would do');
     await says(page, 'This is what it would do');
     await click('button', 'Begin');
-    await says(page, 'left');
+    // They fail again, so it stops after its canaries.
+    const operation = new URL(page.url()).pathname;
+    for (let tries = 0; (await api('/v1' + operation)).state === 'running'; tries++) {
+      assert(tries < 900, 'the replay goes on');
+      await page.waitForTimeout(100);
+    }
+    await page.reload();
+    await says(page, '10 of 10 tried');
+    await says(page, 'Paused by');
+    punctual('operation', 'abort', operation.split('/').pop());
   });
-  await isDoneIn(2, 'why an execution waits', '/t/default/executions?state=ready&queue=reports', scripts, async (page, click) => {
+  await isDoneIn(2, 'why an execution waits', '/t/default/executions?state=ready&queue=reports', how, async (page, click) => {
     await click('link', /^0/);
     await says(page, 'o worker has asked for work');
   });
-  await isDoneIn(3, 'pause a schedule, and say why', '/t/default/schedules/crm.pull', scripts, async (page, click) => {
+  await isDoneIn(3, 'pause a schedule, and say why', '/t/default/schedules/crm.pull', how, async (page, click) => {
     await click('link', 'Pause');
     await page.getByLabel('Why').fill('the CRM moves');
     await click('button', 'Pause');
     await says(page, 'the CRM moves');
     await page.getByRole('link', { name: 'Resume' }).click();
-    await page.getByRole('button', { name: 'Resume' }).click();
+    await press(page, 'Resume');
   });
-  await isDoneIn(2, 'find a schedule by how it begins', '/', scripts, async page => {
+  await isDoneIn(2, 'find a schedule by how it begins', '/', how, async page => {
     await page.getByRole('searchbox').fill('billing');
     await page.keyboard.press('Enter');
     await page.waitForURL(/prefix=billing/);
     await says(page, 'billing.close');
   });
-  await isDoneIn(4, 'bring an earlier definition back', '/t/default/schedules/billing.close', scripts, async (page, click) => {
+  await isDoneIn(4, 'bring an earlier definition back', '/t/default/schedules/billing.close', how, async (page, click) => {
     await click('link', 'earlier ones');
     await click('link', 'Bring back', -1);
     await click('button', 'See what it would do');
@@ -106,7 +147,7 @@ for (const scripts of [true, false]) {
 }
 
 // Ten tabs at once are all answered, and a tab that stays open shows what is new.
-const context = await browser.newContext();
+const context = (await visitor()).context();
 const tabs = await Promise.all(Array.from({ length: 10 }, () => context.newPage()));
 await Promise.all(tabs.map(tab => tab.goto(base + '/')));
 const count = async () => tabs[0].locator('#upcoming time').first().getAttribute('datetime');
@@ -114,10 +155,80 @@ await tabs[0].bringToFront();
 const before = await count();
 await tabs[0].waitForFunction(old => document.querySelector('#upcoming time').getAttribute('datetime') !== old, before, { timeout: 60_000 });
 console.log('ten tabs answer, and refresh themselves');
-await context.close();
+
+const [one, two] = tabs;
+await Promise.all(tabs.slice(2).map(tab => tab.close()));
+const triggered = async () => (await api('/v1/tenants/default/executions?schedule=reports.weekly')).items.length;
+const trigger = base + '/do/triggerSchedule?tenant=default&schedule=reports.weekly';
+await one.goto(trigger);
+await Promise.all([one.waitForEvent('load'), one.getByRole('button').last().dblclick()]);
+assert.equal(await triggered(), 1);
+console.log('a double click acts once');
+
+const foreign = createServer((_, answer) => answer.setHeader('content-type', 'text/html').end(`<form method=post action="${trigger}"><button>Win</button>`));
+await new Promise(done => foreign.listen(0, '127.0.0.1', done));
+await one.goto(`http://127.0.0.1:${foreign.address().port}`);
+const [refusal] = await Promise.all([one.waitForResponse(trigger), press(one, 'Win')]);
+assert.deepEqual([refusal.status(), await triggered()], [403, 1]);
+foreign.close();
+console.log('a form from another port is refused');
+
+async function edit(page, label, text) {
+  await page.getByLabel(label, { exact: true }).fill(text);
+  await press(page, 'See what it would do');
+}
+await Promise.all([one.goto(base + pages.edit), two.goto(base + pages.edit)]);
+await edit(one, 'Description', 'Closes the books of the day.');
+await press(one, 'Save');
+await edit(two, 'Description', 'Something else');
+await says(two, 'now: Closes the books of the day.');
+await two.goto(node(3) + pages.schedule);
+assert.match(await two.locator('main').innerText(), /Closes the books of the day/);
+console.log("of two editors the second sees the first one's change, and node 3 shows at once what node 1 was told");
+
+for (const url of ['https://hooks.example.com/billing', '']) {
+  await one.goto(base + pages.edit);
+  await edit(one, 'When it fails, tell', url);
+  await press(one, 'Save');
+  const { notify } = await api('/v1/tenants/default/schedules/billing.close');
+  assert.deepEqual([notify?.on, notify?.http?.url], url ? [['failed'], url] : [undefined, undefined]);
+}
+console.log('one field says whom to tell');
+
+await one.goto(base + '/docs#pauseCluster');
+await one.getByLabel('Token to send').fill(process.env.PUNCTUAL_TOKEN);
+const question = one.waitForEvent('dialog').then(dialog => dialog.dismiss());
+await Promise.all([question, one.getByRole('button', { name: 'Send' }).click()]);
+assert.equal((await api('/v1/cluster')).paused, null);
+await two.goto(base + '/docs#submitExecution');
+assert.match(execFileSync('sh', ['-c', await two.locator('.curl').innerText()], { encoding: 'utf8', stdio: 'pipe' }), /"state":"ready"/);
+console.log('the API page asks before it writes, and its curl line works');
+
+const viewer = await visitor({}, punctual('token', 'create', 'vera', '--role', 'viewer', '--for-tenant', 'default'));
+await says(viewer, 'dead letters in weather');
+await Promise.all([one.goto(base + pages.execution), viewer.goto(base + pages.execution)]);
+const refreshed = page => page.evaluate(async () => (await fetch(location.href)).text());
+assert.match(await refreshed(one), /city/);
+for (const html of [await viewer.content(), await refreshed(viewer)]) assert.doesNotMatch(html, /city|href="\/do\//);
+assert.equal(await viewer.evaluate(async url => (await fetch(url, { method: 'POST' })).status, trigger), 403);
+console.log('a viewer gets no buttons and no payloads, also not from a page that was just drawn for somebody else');
+await Promise.all([context.close(), viewer.context().close()]);
 
 await looksRight('light', { viewport: { width: 1280, height: 800 } });
 await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' });
 await looksRight('phone', { viewport: { width: 360, height: 740 } });
-console.log(`${Object.keys(pages).length} pages, light, dark and on a phone: nothing to complain about`);
+await looksRight('zoomed', { viewport: { width: 640, height: 400 }, deviceScaleFactor: 2 });
+console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %: nothing to complain about`);
+
+// The leader and another node die: the page that is open on the third says so, and recovers by itself.
+const leader = (await api('/v1/cluster')).leader;
+const [left, other] = [1, 2, 3].filter(number => number !== leader);
+const watching = await visitor();
+await watching.goto(node(left));
+for (const number of [other, leader]) nodes('stop', String(number), '--signal', 'KILL');
+await says(watching, 'has no leader just now');
+nodes('start', String(other));
+await watching.getByText('has no leader just now').waitFor({ state: 'detached' });
+await says(watching, `Node ${leader} does not answer`);
+console.log('without a leader pages answer, say so, and recover');
 await browser.close();

@@ -13,6 +13,24 @@ export interface CallParts {
   headers?: Record<string, string | undefined>;
 }
 
+/** What happened in one minute, or in several together. */
+export interface Activity {
+  /** Executions that were dead-lettered or expired. */
+  failed: number;
+  /** When the span began. */
+  from: Instant | null;
+  /** Half of those started were at most so late; rounded up by less than an eighth. */
+  lateness_p50_ms: number;
+  /** The same for 99 of 100. */
+  lateness_p99_ms: number;
+  /** Occurrences that did not run. */
+  skipped: number;
+  /** Executions that got their first lease. */
+  started: number;
+  /** Executions that ended well. */
+  succeeded: number;
+}
+
 /** Body of `POST /v1/cluster/members`: an empty node joins. */
 export interface AddMember {
   /** Base URL of its API, such as `http://10.0.0.4:7070`. */
@@ -358,6 +376,25 @@ export interface CompleteLeases {
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
+
+/** Something that needs somebody. */
+export interface Concern {
+  /** In one word: `failed`, `late`, `paused`, `behind`, `away` or `clock`. */
+  condition: string;
+  /** How many executions it is about, where that is known; else 0. */
+  count: number;
+  /** In a sentence, for people. */
+  detail: string;
+  /** Name of the group, schedule, queue or operation; empty for the cluster. */
+  id: string;
+  /** The kind of thing that `id` names. */
+  object: ConcernObject;
+  /** Whose it is; `null` for the cluster and for queues. */
+  tenant: string | null;
+}
+
+/** What a `Concern` is about; the worst first. */
+export type ConcernObject = "cluster" | "dead_letters" | "schedule" | "queue" | "operation";
 
 /** Body that begins an operation. Only `action` is required. */
 export interface CreateOperation {
@@ -922,7 +959,7 @@ export interface MisfirePolicy {
 export interface NewToken {
   /** What to send: `Authorization: Bearer …`. Nobody can read it again. */
   secret: string;
-  /** The token. */
+  /** Its name and rights, as lists show them. */
   token: Token;
 }
 
@@ -958,7 +995,8 @@ export interface Notify {
   kind?: string | null;
   /**
    * `dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-   * `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`.
+   * `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`. Left out beside `http`:
+   * `failed`; of a brake `brake_engaged`.
    */
   on?: string[] | null;
   /** Queue of the notices. */
@@ -1154,6 +1192,18 @@ export interface OverlapPolicy {
   max_open?: number | null;
   /** What happens to the new occurrence. */
   policy?: Overlap | null;
+}
+
+/** Answer of `/v1/overview`. */
+export interface Overview {
+  /** The worst twenty. */
+  concerns: Concern[];
+  /** The last hour, or the time since the leader took office; `null`: the token does not reach everything. */
+  hour: Activity | null;
+  /** The same by minute, oldest first; the last one is not over. */
+  minutes: Activity[];
+  /** How many more were found. */
+  more: number;
 }
 
 /** What to do with a one-time instant that is already past. */
@@ -1557,7 +1607,7 @@ export interface RetryPolicy {
 export interface RetryPreview {
   /** How many delays to show, 1 to 1,000. */
   count?: number | null;
-  /** The policy. Default: `{}`. */
+  /** The policy whose delays are asked for. Default: `{}`. */
   retry?: RetryPolicy;
 }
 
@@ -1724,6 +1774,26 @@ export interface ScheduleChanges {
   retry?: RetryPolicy | null;
   /** Replaces all time-outs. */
   timeouts?: Timeouts | null;
+}
+
+/** What became of the executions of a schedule that were due on one day. */
+export interface ScheduleDay {
+  /** Those that somebody, or the overlap policy, cancelled. */
+  cancelled: number;
+  /** The day in UTC, as `2026-03-29`. */
+  date: string;
+  /** Those that were dead-lettered or expired. */
+  failed: number;
+  /** Those that ended well. */
+  succeeded: number;
+  /** The longest that one of them waited for its first lease. */
+  worst_lateness_ms: number;
+}
+
+/** Answer of `schedules/{schedule}/days`. */
+export interface ScheduleDays {
+  /** The last 35 days, oldest first; the last one is today. */
+  days: ScheduleDay[];
 }
 
 /** A merge patch of `Schedule`: what is left out stays as it is. */
@@ -2463,6 +2533,11 @@ export abstract class Calls {
     );
   }
 
+  /** What needs somebody, the worst first; load and lateness of the last hour. */
+  getOverview(): Promise<Overview> {
+    return this.call("GET", "/v1/overview");
+  }
+
   /** Lists queues by name. */
   listQueues(
     options: {
@@ -3062,6 +3137,18 @@ export abstract class Calls {
       `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}`,
       { body, query, headers: { "Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match } },
     );
+  }
+
+  /** How its executions ended on each of the last 35 days. */
+  scheduleDays(
+    tenant: string,
+    schedule: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<ScheduleDays> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}/days`, { query: options });
   }
 
   /** The definitions of a schedule, newest first: the present one and the 99 before it. */

@@ -3,6 +3,13 @@
 "use strict";
 
 const METHODS = ["get", "post", "put", "patch", "delete"];
+// Groups in the order in which people need them; others follow.
+const GROUPS = ["schedules", "executions", "leases", "queues", "operations", "workers", "keys", "kinds", "tenants", "tokens", "audit", "cluster"];
+
+// Text in which `this` is code.
+function prose(text) {
+  return el("span", {}, ...(text || "").split("`").map((part, place) => (place % 2 ? el("code", {}, part) : part)));
+}
 
 function el(tag, attributes, ...children) {
   const node = document.createElement(tag);
@@ -62,7 +69,7 @@ function properties(schema) {
 
 function table(head, rows) {
   if (!rows.length) return null;
-  const body = rows.map((row) => el("tr", {}, ...row.map((cell) => el("td", {}, cell))));
+  const body = rows.map((row) => el("tr", {}, ...row.map((cell) => el("td", {}, typeof cell === "string" ? prose(cell) : cell))));
   return el("table", {}, el("thead", {}, el("tr", {}, ...head.map((h) => el("th", {}, h)))), el("tbody", {}, ...body));
 }
 
@@ -96,6 +103,7 @@ function sample(spec, schema, depth) {
     }
     if ("cron" in out) out.cron = "0 9 * * MON-FRI";
     if ("kind" in out) out.kind = "example";
+    if ("payload" in properties(schema)) out.payload = { to: "ann@example.com" };
     if ("worker_id" in out) out.worker_id = "docs-page";
     return out;
   }
@@ -110,19 +118,41 @@ function bodySchema(operation) {
 function tryForm(spec, path, method, operation) {
   const fields = (operation.parameters || []).map((p) => {
     const value = { tenant: "default", queue: "default" }[p.name] || "";
-    return { parameter: p, input: el("input", { value: p.in === "path" ? value : "", placeholder: p.name }) };
+    return { parameter: p, input: el("input", { value: p.in === "path" ? value : "", "aria-label": p.name }) };
   });
   const schema = bodySchema(operation);
   const body = schema ? el("textarea", { spellcheck: "false", "aria-label": "Body" }) : null;
   if (body) body.value = JSON.stringify(sample(spec, schema, 0), null, 2);
   const result = el("div", { "aria-live": "polite" });
   const send = el("button", { type: "button" }, "Send");
-  send.addEventListener("click", () => run(path, method, fields, body, result));
+  const asked = () => request(path, method, fields, body);
+  send.addEventListener("click", () => {
+    const question = `${operation.summary}\n\n${method.toUpperCase()} ${asked().url}\n\nThis goes to the real cluster. Send it?`;
+    if (method === "get" || confirm(question)) run(asked(), result);
+  });
+  const line = el("pre", { class: "curl" }, curl(asked()));
+  const copy = el("button", { type: "button" }, "Copy the curl line");
+  copy.addEventListener("click", () => {
+    // Without TLS there is no clipboard for pages: then it is selected.
+    getSelection().selectAllChildren(line);
+    navigator.clipboard?.writeText(line.textContent).catch(() => {});
+  });
   const rows = fields.map((f) => [f.parameter.name + (f.parameter.in === "path" ? " *" : ""), f.input]);
-  return el("div", {}, el("h4", {}, "Try it"), table(["parameter", "value"], rows), body, send, result);
+  const form = el("div", {}, el("h3", {}, "Try it"), table(["parameter", "value"], rows), body, line, send, copy, result);
+  form.addEventListener("input", () => { line.textContent = curl(asked()); });
+  return form;
 }
 
-async function run(path, method, fields, body, result) {
+// The token is the shell's, if it has one: it is never written here.
+function curl({ url, method, headers, body }) {
+  const quoted = (text) => "'" + text.replaceAll("'", "'\\''") + "'";
+  return ["curl -X " + method + " " + quoted(location.origin + url),
+    '-H "Authorization:${PUNCTUAL_TOKEN:+ Bearer $PUNCTUAL_TOKEN}"',
+    ...Object.entries(headers).map(([name, value]) => "-H " + quoted(name + ": " + value)),
+    ...(body ? ["--data-raw " + quoted(body)] : [])].join(" \\\n  ");
+}
+
+function request(path, method, fields, body) {
   let url = path;
   const query = new URLSearchParams();
   const headers = {};
@@ -134,12 +164,16 @@ async function run(path, method, fields, body, result) {
   }
   if (query.size) url += "?" + query;
   if (body && body.value.trim()) headers["content-type"] = "application/json";
+  return { url, method: method.toUpperCase(), headers, body: body?.value.trim() || undefined };
+}
+
+async function run({ url, method, headers, body }, result) {
   // Kept nowhere: it is gone with the page.
   const token = document.getElementById("token").value.trim();
   if (token) headers.authorization = "Bearer " + token;
   result.replaceChildren(el("p", {}, "…"));
   try {
-    const answer = await fetch(url, { method: method.toUpperCase(), headers, body: body && body.value.trim() ? body.value : undefined });
+    const answer = await fetch(url, { method, headers, body });
     const text = await answer.text();
     let shown = text;
     try { shown = JSON.stringify(JSON.parse(text), null, 2); } catch { /* not JSON: shown as it is */ }
@@ -165,22 +199,22 @@ function call(spec, path, method, operation) {
   const schema = bodySchema(operation);
   const details = el("details", { class: "call", id: operation.operationId },
     el("summary", {}, el("span", { class: "method" }, method.toUpperCase()), el("span", { class: "path" }, path),
-      el("span", { class: "summary" }, operation.summary || "")));
+      el("span", { class: "summary" }, prose(operation.summary))));
   details.addEventListener("toggle", () => {
     if (!details.open || details.childElementCount > 1) return;
     details.append(el("div", {},
-      el("p", {}, operation.description || ""),
-      parameters.length ? el("h4", {}, "Parameters") : null,
+      el("p", {}, prose(operation.description)),
+      parameters.length ? el("h3", {}, "Parameters") : null,
       table(["name", "in", "type", "meaning"], parameters),
       schema ? el("p", {}, "Body: ", typeLink(schema)) : null,
-      el("h4", {}, "Answers"), table(["status", "type", "meaning"], answers),
+      el("h3", {}, "Answers"), table(["status", "type", "meaning"], answers),
       tryForm(spec, path, method, operation)));
   });
   return details;
 }
 
 function draw(spec) {
-  document.getElementById("about").textContent = spec.info.description + " Version " + spec.info.version + ".";
+  document.getElementById("about").replaceChildren(prose(spec.info.description + " Version " + spec.info.version + "."));
   const groups = new Map();
   for (const [path, item] of Object.entries(spec.paths)) {
     for (const method of METHODS) {
@@ -193,13 +227,14 @@ function draw(spec) {
   }
   const calls = document.getElementById("calls");
   const index = document.getElementById("index");
-  for (const tag of [...groups.keys()].sort()) {
+  for (const tag of new Set([...GROUPS.filter((name) => groups.has(name)), ...groups.keys()])) {
     const section = el("section", {}, el("h2", {}, tag));
-    const list = el("div", {}, el("h3", {}, tag));
+    const list = el("div", {}, el("h2", {}, tag));
     for (const { path, method, operation } of groups.get(tag)) {
       section.append(call(spec, path, method, operation));
       const link = el("a", { href: "#" + operation.operationId }, method.toUpperCase() + " " + path.replace("/v1", ""));
-      link.dataset.text = (operation.operationId + " " + path + " " + operation.summary).toLowerCase();
+      const example = JSON.stringify(sample(spec, bodySchema(operation), 0));
+      link.dataset.text = [operation.operationId, path, operation.summary, example].join(" ").toLowerCase();
       list.append(link);
     }
     calls.append(section);
@@ -212,7 +247,7 @@ function draw(spec) {
   })));
   for (const [name, schema] of Object.entries(spec.components.schemas).sort()) {
     document.getElementById("types").append(el("section", { id: "type-" + name }, el("h3", {}, name),
-      el("p", {}, schema.description || ""),
+      el("p", {}, prose(schema.description)),
       schema.enum ? el("p", {}, schema.enum.map((v) => JSON.stringify(v)).join(" | ")) : propertyTable(schema)));
   }
 }
@@ -229,6 +264,7 @@ document.getElementById("search").addEventListener("input", (event) => {
   for (const link of document.querySelectorAll("#index a")) {
     link.hidden = !link.dataset.text.includes(wanted);
   }
+  for (const group of document.querySelectorAll("#index > div")) group.hidden = !group.querySelector("a:not([hidden])");
 });
 window.addEventListener("hashchange", openTarget);
 fetch("/openapi.json").then((answer) => answer.json()).then((spec) => { draw(spec); openTarget(); }).catch((error) => {

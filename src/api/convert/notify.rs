@@ -63,10 +63,17 @@ pub fn asked(
     if wire == wire::Notify::default() {
         return None;
     }
+    let usual = match teller {
+        Teller::Brake => NoticeEvent::BrakeEngaged,
+        _ => NoticeEvent::Failed,
+    };
+    let words = wire
+        .on
+        .or_else(|| wire.http.is_some().then(|| vec![usual.as_str().to_owned()]));
     let (on, within) = events(
         issues,
         &at.key("on"),
-        wire.on.as_deref().unwrap_or_default(),
+        words.as_deref().unwrap_or_default(),
         teller,
     );
     let queue = match wire.queue.as_deref() {

@@ -130,7 +130,7 @@ fn pauses() -> Vec<Route> {
     ]
 }
 
-fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> {
+pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> {
     let clock = api.runtime.clock();
     let (wall, now) = (clock.wall(), clock.monotonic());
     let clocks = api.consensus.peer_clocks();

@@ -10,6 +10,7 @@ pub mod explain;
 pub mod kinds;
 pub mod leases;
 pub mod operations;
+mod overview;
 mod pauses;
 pub mod queues;
 pub mod schedules;
@@ -47,6 +48,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Operate, workers::routes()));
     rows.extend(audit::routes());
     rows.extend(tokens::routes());
+    rows.push(overview::route());
     rows.extend(cluster::routes());
     rows.extend(backup::routes());
     rows.extend(system::routes());

@@ -164,7 +164,11 @@ fn reaches(rights: &Rights, queue: Option<&str>) -> bool {
 }
 
 /// An operation with the name of its tenant, if the caller reaches it.
-fn shown(resident: &Resident, rights: &Rights, row: &Operation) -> Option<wire::Operation> {
+pub(super) fn shown(
+    resident: &Resident,
+    rights: &Rights,
+    row: &Operation,
+) -> Option<wire::Operation> {
     let tenant = &resident.tenants.get(&row.tenant)?.id;
     let is_reached = rights.reaches_tenant(tenant.as_str())
         && reaches(rights, row.spec.selection.queue.as_deref());

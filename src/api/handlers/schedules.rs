@@ -189,6 +189,19 @@ fn reads() -> Vec<Route> {
                 200,
                 "The next occurrence of each schedule that fires soon.",
             ),
+        Route::new(
+            "GET",
+            "/v1/tenants/{tenant}/schedules/{schedule}/days",
+            "scheduleDays",
+            handler!(read::days),
+        )
+        .says(
+            "schedules",
+            "How its executions ended on each of the last 35 days.",
+        )
+        .reads()
+        .gives::<wire::ScheduleDays>(200, "Every day, also those without any.")
+        .refuses(NONE),
         Route::new("GET", ITEM, "getSchedule", handler!(read::get))
             .says("schedules", "Reads a schedule.")
             .reads()

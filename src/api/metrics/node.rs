@@ -16,9 +16,12 @@ use punctual_leader::metric::{Figure, Value};
 use punctual_model::brake::{BrakeScope, BrakeState};
 use punctual_model::queue::Queue;
 use punctual_raft::Role;
+use punctual_state::reader::lists::{Listing, Size};
 
 /// Ready lines (one a queue and tenant) whose oldest execution is looked up, a few seeks each.
 const LINES_READ: usize = 2_000;
+/// Schedules with a series of their own.
+const SCHEDULES_MAX: usize = 500;
 
 fn seconds(millis: i64) -> f64 {
     let long = Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
@@ -38,6 +41,7 @@ impl Api {
         self.clock_figures(&mut all);
         self.total_figures(&mut all);
         self.queue_figures(&mut all)?;
+        self.schedule_figures(&mut all)?;
         text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
     }
 
@@ -115,6 +119,29 @@ impl Api {
         ] {
             all.push(metric.figure(&[], Value::Whole(value)));
         }
+    }
+
+    fn schedule_figures(&self, all: &mut Vec<Figure>) -> Result<(), Fault> {
+        let listing = Listing::of(&self.replica);
+        let resident = self.replica.resident();
+        let mut tenants = resident.tenant_numbers.clone();
+        tenants.retain(|_, no| resident.usage.get(no).is_some_and(|u| u.schedules > 0));
+        drop(resident);
+        let mut room = SCHEDULES_MAX;
+        for (tenant, no) in tenants {
+            if room == 0 {
+                break;
+            }
+            for (row, status) in listing
+                .schedules((no, ""), None, Size::of(room), |_, _| true)?
+                .items
+            {
+                let at = Value::Real(seconds(status.succeeded_at.map_or(0, |at| at.millis())));
+                all.push(NodeMetric::LastSuccess.figure(&[tenant.as_str(), row.id.as_str()], at));
+                room = room.saturating_sub(1);
+            }
+        }
+        Ok(())
     }
 
     /// Open executions and the age of the oldest ready one, by queue; beyond the first [`QUEUES_MAX`] together.

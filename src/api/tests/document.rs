@@ -191,7 +191,10 @@ async fn a_default_that_is_an_object_is_told_in_words() {
     let document = document().await;
     let retry = &document["components"]["schemas"]["RetryPreview"]["properties"]["retry"];
     assert_eq!(retry["$ref"], "#/components/schemas/RetryPolicy");
-    assert_eq!(retry["description"], "The policy. Default: `{}`.");
+    assert_eq!(
+        retry["description"],
+        "The policy whose delays are asked for. Default: `{}`."
+    );
 }
 
 #[tokio::test]

@@ -57,6 +57,7 @@ pub const ADDED: &[Added] = &[
     row("RevokeToken", "", 0, 2),
     row("NoteAccess", "", 0, 2),
     row("DeadGroup", "", 0, 2),
+    row("DayTally", "", 0, 2),
     row("JobTemplate", "", 8, 2),
     row("Notify", "", 0, 2),
     row("NoticeEvent", "Succeeded", 0, 2),

@@ -202,6 +202,17 @@ fn bounded(total: u64) -> Result<Millis, Error> {
     Ok(Millis(total))
 }
 
+/// A length of time in its largest unit, for people: `14 m`.
+#[must_use]
+pub fn rough(span: Millis) -> String {
+    match span.0 / 1_000 {
+        s @ 0..60 => format!("{s} s"),
+        s @ 60..3_600 => format!("{} m", s / 60),
+        s @ 3_600..86_400 => format!("{} h", s / 3_600),
+        s => format!("{} d", s / 86_400),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -54,6 +54,9 @@ addEventListener('submit', event => {
 addEventListener('pageshow', () => document.querySelectorAll('form').forEach(form => delete form.dataset.sent));
 
 // Keys: / finds, g and a letter goes to a page, j and k walk through rows, Enter opens one, e edits.
+const keys = document.getElementById('keys'), theme = document.documentElement.style;
+keys.hidden = false;
+theme.colorScheme = localStorage.theme || '';
 let isGoing = false, row = -1;
 addEventListener('keydown', event => {
   if (event.ctrlKey || event.metaKey || event.altKey || /^(INPUT|TEXTAREA|SELECT)$/.test(event.target.tagName)) return;
@@ -65,6 +68,12 @@ addEventListener('keydown', event => {
   } else if (event.key === '/') {
     event.preventDefault();
     document.getElementById('find')?.focus();
+  } else if (event.key === '?') {
+    keys.open = !keys.open;
+    keys.scrollIntoView();
+  } else if (event.key === 't') {
+    const isDark = theme.colorScheme ? theme.colorScheme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches;
+    localStorage.theme = theme.colorScheme = isDark ? 'light' : 'dark';
   } else if (event.key === 'g') {
     isGoing = true;
   } else if (event.key === 'e') {

@@ -55,11 +55,14 @@ pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result
     drawn(&Group {
         f: &Frame::new(visitor, "Dead letters", "Dead letters that failed alike").await,
         actions: [("replay", "Replay all"), ("discard", "Discard all")].map(|(action, verb)| {
-            let on_all = [
+            let mut on_all = vec![
                 ("/action", action),
                 ("/tenant", tenant),
                 ("/filter/group", name),
             ];
+            if action == "replay" {
+                on_all.extend([("offered:/canary", "10"), ("offered:/max_failed", "20")]);
+            }
             visitor.button("createOperation", &on_all).named(verb)
         }),
         group: found.items.into_iter().find(|group| group.group == name),

@@ -4,13 +4,13 @@ use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
 use punctual_wire::{
-    Explanation, Generation, Json, NextOccurrences, OccurrenceRecord, Page, Preview, PreviewResult,
-    Schedule, ScheduleState, ScheduleStatus,
+    ExecutionState, Explanation, Generation, Json, NextOccurrences, OccurrenceRecord, Page,
+    Preview, PreviewResult, Schedule, ScheduleDay, ScheduleDays, ScheduleState, ScheduleStatus,
 };
 
 use super::{List, drawn, list, of_tenant};
 use crate::frame::{Button, Frame};
-use crate::show::{Mark, encoded};
+use crate::show::{Mark, encoded, measured};
 use crate::visitor::{Refused, Visitor, read};
 
 /// Rows of the history on a schedule's own page.
@@ -27,6 +27,15 @@ struct Row {
 }
 
 impl Row {
+    /// The last outcomes, for who cannot see their marks.
+    fn lately(&self) -> String {
+        let recent = &self.status.recent;
+        let well = recent
+            .iter()
+            .filter(|it| it.state == ExecutionState::Succeeded);
+        format!("{} of {} succeeded", well.count(), recent.len())
+    }
+
     fn of(mut schedule: Schedule) -> Self {
         let status = schedule.status.take().unwrap_or_default();
         Self {
@@ -54,7 +63,9 @@ struct All<'a> {
     prefix: &'a str,
     state: &'a str,
     last: &'a str,
+    queue: &'a str,
     create: Button,
+    on_all: Vec<Button>,
 }
 
 pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
@@ -69,8 +80,60 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
         prefix: param("prefix"),
         state: param("state"),
         last: param("last_outcome"),
+        queue: param("queue"),
+        on_all: on_all(visitor, tenant),
         create: visitor.button("createSchedule", &[("tenant", tenant)]),
     })
+}
+
+/// Pausing and resuming all that the list shows. Not offered beside a filter that operations do not have: more would be meant.
+fn on_all(visitor: &Visitor, tenant: &str) -> Vec<Button> {
+    let is_narrower = ["prefix", "state", "last_outcome"]
+        .iter()
+        .any(|name| visitor.param(name).is_some());
+    let Some(queue) = visitor.param("queue").filter(|_| !is_narrower) else {
+        return Vec::new();
+    };
+    let button = |(action, verb)| {
+        let named = [
+            ("/action", action),
+            ("/tenant", tenant),
+            ("/filter/queue", queue),
+        ];
+        visitor.button("createOperation", &named).named(verb)
+    };
+    [
+        ("pause_schedules", "Pause all"),
+        ("resume_schedules", "Resume all"),
+    ]
+    .map(button)
+    .into()
+}
+
+/// The worst of a day as a mark, and all of it in words.
+fn day_shown(day: &ScheduleDay) -> (Mark, String) {
+    const LATE_MS: u64 = 60_000;
+    let ScheduleDay {
+        date,
+        succeeded,
+        failed,
+        cancelled,
+        worst_lateness_ms,
+    } = day;
+    let word = match (failed, succeeded, cancelled) {
+        (0, 0, 0) => return (Mark::named("skipped"), format!("{date}: nothing ended")),
+        (1.., ..) => "dead_lettered",
+        (0, 0, _) => "cancelled",
+        _ if *worst_lateness_ms >= LATE_MS => "late",
+        _ => "succeeded",
+    };
+    let late = measured(*worst_lateness_ms);
+    (
+        Mark::named(word),
+        format!(
+            "{date}: {succeeded} succeeded, {failed} failed, {cancelled} cancelled; up to {late} late"
+        ),
+    )
 }
 
 /// A time that comes.
@@ -91,6 +154,7 @@ struct One<'a> {
     coming: Vec<Coming>,
     changes: Vec<punctual_wire::ZoneChange>,
     history: Page<OccurrenceRecord>,
+    days: Vec<ScheduleDay>,
     settings: Vec<(&'static str, String)>,
     payload: Option<Json>,
     actions: Vec<Button>,
@@ -128,6 +192,10 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
         history: visitor
             .get(&format!("{path}/occurrences"), &[("page_size", HISTORY)])
             .await?,
+        days: visitor
+            .get::<ScheduleDays>(&format!("{path}/days"), &[])
+            .await?
+            .days,
         row,
         description,
         coming,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::figures::Board;
 use crate::inbox::Inbox;
 use crate::waiters::FinalWaiters;
+use punctual_base::time::Clock;
 use punctual_model::command::outcome::Effect;
 use punctual_state::replica::EffectSink;
 use punctual_store::log::Position;
@@ -14,11 +15,13 @@ pub(super) struct Sink {
     pub(super) inbox: Inbox,
     pub(super) finals: FinalWaiters,
     pub(super) board: Arc<Board>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 impl EffectSink for Sink {
     fn deliver(&self, entry: Position, mut effects: Vec<Effect>) {
         self.board.ends.lock().take(entry, &effects);
+        self.board.hour.lock().take(self.clock.wall(), &effects);
         effects.retain(|effect| match effect {
             Effect::AnnounceFinal {
                 tenant, execution, ..

@@ -187,12 +187,14 @@ impl Office {
     }
 
     fn note_lateness(&self, granted: &[Granted]) {
+        let now = self.shared.runtime.clock().wall();
         for one in granted {
             let (lease, execution) = (&one.lease, &one.execution);
             let is_first = lease.attempt == 1 && execution.attempts.is_empty();
             if is_first {
                 let late = lease.granted_at.since(execution.due_at);
                 self.shared.board.late(lease.queue, lease.tenant, late);
+                self.shared.board.hour.lock().start(now, late);
             }
         }
     }

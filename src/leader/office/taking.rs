@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use crate::clock::{Standing, has_begun};
 use crate::figures::LeaderMetric;
 use crate::handle::Shared;
+use crate::hour::Hour;
 use crate::office::{Ended, QUORUM_LOST, elapsed_since, outcomes_of};
 use crate::proposer::Parcel;
 use punctual_base::fault::Fault;
@@ -39,6 +40,7 @@ pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), E
     frames.extend(shared.raise_level().map(|parcel| parcel.frame));
     let begun = Instant::now();
     shared.board.ends.lock().begin(term);
+    *shared.board.hour.lock() = Hour::since(shared.runtime.clock().wall());
     loop {
         still_leads(shared, term)?;
         let stamp = match has_begun(shared.replica.resident().applied.now) {

@@ -13,7 +13,6 @@ use tokio::time::Instant;
 
 use super::machine::TestMachine;
 use crate::net::{ListenParts, PeerSecrets, Presence, Refusals, Standing, TcpTransport, listen};
-use crate::types::fault_of;
 use crate::{
     Consensus, Forward, ForwardHandler, Lane, MembershipError, NodeAddress, NodeParts, PeerError,
     PeerTransport, RaftNode, RaftSettings,

@@ -135,7 +135,7 @@ fn displace(
         status.last_skip = None;
     } else {
         finishing::enter_ledger(context, &ended)?;
-        finishing::count_outcome(status, &ended.done);
+        finishing::count_outcome(context, status, &ended.done);
     }
     finishing::announce(context, &ended)
 }

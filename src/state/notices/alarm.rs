@@ -95,6 +95,9 @@ pub(crate) fn look(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
     } else {
         alarm.due_key = None;
         status.alarm = Some(alarm);
+        context
+            .cluster_mut()
+            .note_trouble(schedule.tenant, &schedule.id);
         let news = News::NotSucceeded {
             within: alarm.within,
             since: alarm.since,

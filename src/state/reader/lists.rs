@@ -18,7 +18,6 @@ pub use audit::{AuditRange, Audited};
 pub use page::{EXAMINED_MAX, PageOf, Size};
 pub use selector::{Selector, has_label};
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::reader::Found;
@@ -36,7 +35,7 @@ use punctual_model::lease::Lease;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{Schedule, ScheduleStatus, SkipRecord};
 use punctual_store::value::{self, Stored};
-use punctual_store::{Direction, Family, KeyRange, View, keys};
+use punctual_store::{Direction, Family, View, keys};
 
 /// Rows fetched at a time while filtering.
 const CHUNK: usize = 256;

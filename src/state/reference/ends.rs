@@ -168,7 +168,7 @@ impl Model {
             return;
         };
         planned.forget(&row.id);
-        planned.count(done);
+        planned.count(done, self.cluster.level());
         if row.state == ExecutionState::Succeeded {
             self.quieten(&mut planned);
         }
@@ -186,7 +186,7 @@ impl super::Planned {
     }
 
     /// Counts an end.
-    pub(super) fn count(&mut self, done: &FinalExecution) {
+    pub(super) fn count(&mut self, done: &FinalExecution, level: u16) {
         let (row, status) = (&done.execution, &mut self.status);
         match row.state {
             ExecutionState::Succeeded => {
@@ -209,6 +209,23 @@ impl super::Planned {
         });
         let excess = status.recent.len().saturating_sub(10);
         status.recent.drain(..excess);
+        if level < 2 {
+            return;
+        }
+        let [due, today] =
+            [row.due_at, done.finished_at].map(|at| at.millis().div_euclid(86_400_000));
+        let day = status.days.entry(due.min(today)).or_default();
+        let late = row.started_at.unwrap_or(row.due_at).since(row.due_at);
+        day.worst_lateness = day.worst_lateness.max(late);
+        match row.state {
+            ExecutionState::Succeeded => {
+                day.succeeded += 1;
+                status.succeeded_at = Some(done.finished_at);
+            }
+            ExecutionState::Cancelled => day.cancelled += 1,
+            _ => day.failed += 1,
+        }
+        status.days = status.days.split_off(&(today - 34));
     }
 }
 
@@ -235,6 +252,8 @@ impl Model {
                 until: None,
             };
             self.stop(planned, pause);
+            self.cluster
+                .note_trouble(planned.row.tenant, &planned.row.id);
             let tenant = planned.row.tenant.0;
             self.audit(
                 tenant,

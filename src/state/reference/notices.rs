@@ -151,6 +151,8 @@ impl Model {
                 since: alarm.since,
                 is_paused: state != ScheduleState::Active,
             };
+            self.cluster
+                .note_trouble(planned.row.tenant, &planned.row.id);
             self.tell_of_schedule(&mut planned, NoticeEvent::NotSucceeded, &news);
         }
         self.schedules.insert(name, planned);

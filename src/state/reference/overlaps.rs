@@ -118,7 +118,7 @@ impl Model {
             planned.status.last_skip = None;
         } else {
             self.enter_ledger(&done, place);
-            planned.count(&done);
+            planned.count(&done, self.cluster.level());
         }
         let was_offered = row.state == ExecutionState::Ready && !row.parked;
         if let Some(key) = row.template.concurrency_key.filter(|_| was_offered) {

@@ -16,7 +16,7 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{PauseSchedule, ResumeSchedule};
 use punctual_model::notice::NoticeEvent;
 use punctual_model::policy::PauseInfo;
-use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::schedule::{PAUSED_BY_ITSELF, Schedule, ScheduleState, ScheduleStatus};
 
 /// Stops a schedule. One that is paused already keeps its `since`, name and reason; another `until` takes effect.
 impl Apply for PauseSchedule {
@@ -89,7 +89,7 @@ pub(crate) fn pause_itself(
         return Ok(());
     }
     let pause = PauseInfo {
-        by: "schedule".to_owned(),
+        by: PAUSED_BY_ITSELF.to_owned(),
         reason: Some(format!("{} failures in a row", status.failures_in_row)),
         since: context.now,
         until: None,
@@ -103,6 +103,9 @@ pub(crate) fn pause_itself(
     };
     let target = target(&row.id, &schedule.id);
     context.audit(schedule.tenant, "schedule.pause", target)?;
+    context
+        .cluster_mut()
+        .note_trouble(schedule.tenant, &schedule.id);
     let failures = status.failures_in_row;
     let news = News::Paused { failures };
     notices::of_schedule(context, schedule, status, NoticeEvent::PausedItself, &news)

@@ -11,6 +11,18 @@ if TYPE_CHECKING:
     from typing_extensions import NotRequired
 
 
+# What happened in one minute, or in several together.
+Activity = TypedDict("Activity", {
+    "failed": "int",
+    "from": "Instant | None",
+    "lateness_p50_ms": "int",
+    "lateness_p99_ms": "int",
+    "skipped": "int",
+    "started": "int",
+    "succeeded": "int",
+})
+
+
 class AddMember(TypedDict):
     """Body of `POST /v1/cluster/members`: an empty node joins."""
 
@@ -359,6 +371,27 @@ class CompleteLeases(TypedDict):
     """What is done, at most 1,000; each has an answer of its own."""
     worker_id: str
     """Id of the worker, as in its claims."""
+
+
+class Concern(TypedDict):
+    """Something that needs somebody."""
+
+    condition: str
+    """In one word: `failed`, `late`, `paused`, `behind`, `away` or `clock`."""
+    count: int
+    """How many executions it is about, where that is known; else 0."""
+    detail: str
+    """In a sentence, for people."""
+    id: str
+    """Name of the group, schedule, queue or operation; empty for the cluster."""
+    object: ConcernObject
+    """The kind of thing that `id` names."""
+    tenant: str | None
+    """Whose it is; `null` for the cluster and for queues."""
+
+
+# What a `Concern` is about; the worst first.
+ConcernObject = Literal["cluster", "dead_letters", "schedule", "queue", "operation"]
 
 
 class CreateOperation(TypedDict):
@@ -962,7 +995,7 @@ class NewToken(TypedDict):
     secret: str
     """What to send: `Authorization: Bearer …`. Nobody can read it again."""
     token: Token
-    """The token."""
+    """Its name and rights, as lists show them."""
 
 
 class NextOccurrence(TypedDict):
@@ -1000,7 +1033,8 @@ class Notify(TypedDict):
     """Handler that their worker must have; left out: `notice`."""
     on: NotRequired[list[str] | None]
     """`dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-    `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`.
+    `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`. Left out beside
+    `http`: `failed`; of a brake `brake_engaged`.
     """
     queue: NotRequired[str | None]
     """Queue of the notices."""
@@ -1179,6 +1213,19 @@ class OverlapPolicy(TypedDict):
     """Most open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`."""
     policy: NotRequired[Overlap | None]
     """What happens to the new occurrence."""
+
+
+class Overview(TypedDict):
+    """Answer of `/v1/overview`."""
+
+    concerns: list[Concern]
+    """The worst twenty."""
+    hour: Activity | None
+    """The last hour, or the time since the leader took office; `null`: the token does not reach everything."""
+    minutes: list[Activity]
+    """The same by minute, oldest first; the last one is not over."""
+    more: int
+    """How many more were found."""
 
 
 # What to do with a one-time instant that is already past.
@@ -1612,7 +1659,7 @@ class RetryPreview(TypedDict):
     count: NotRequired[int | None]
     """How many delays to show, 1 to 1,000."""
     retry: NotRequired[RetryPolicy]
-    """The policy. Default: `{}`."""
+    """The policy whose delays are asked for. Default: `{}`."""
 
 
 class RetryPreviewResult(TypedDict):
@@ -1789,6 +1836,28 @@ class ScheduleChanges(TypedDict):
     """Replaces the whole policy: what is left out of it becomes the default."""
     timeouts: NotRequired[Timeouts | None]
     """Replaces all time-outs."""
+
+
+class ScheduleDay(TypedDict):
+    """What became of the executions of a schedule that were due on one day."""
+
+    cancelled: int
+    """Those that somebody, or the overlap policy, cancelled."""
+    date: str
+    """The day in UTC, as `2026-03-29`."""
+    failed: int
+    """Those that were dead-lettered or expired."""
+    succeeded: int
+    """Those that ended well."""
+    worst_lateness_ms: int
+    """The longest that one of them waited for its first lease."""
+
+
+class ScheduleDays(TypedDict):
+    """Answer of `schedules/{schedule}/days`."""
+
+    days: list[ScheduleDay]
+    """The last 35 days, oldest first; the last one is today."""
 
 
 class SchedulePatch(TypedDict):
@@ -2683,6 +2752,10 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    def get_overview(self) -> Overview:
+        """What needs somebody, the worst first; load and lateness of the last hour."""
+        return self.call("GET", "/v1/overview")
+
     def list_queues(
         self,
         *,
@@ -3357,6 +3430,21 @@ class Calls:
             body,
             query={"dry_run": dry_run, "reason": reason, "pending": pending},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    def schedule_days(
+        self,
+        tenant: str,
+        schedule: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ScheduleDays:
+        """How its executions ended on each of the last 35 days."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/days",
+            query={"consistency": consistency, "min_index": min_index},
         )
 
     def list_generations(

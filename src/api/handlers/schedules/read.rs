@@ -17,11 +17,12 @@ use crate::problem::Error;
 use crate::reads::{schedule_rows, tenant_no, total_open};
 use crate::reply::Reply;
 use punctual_base::ids::{ScheduleId, TenantId};
+use punctual_base::time::date::civil_from_days;
 use punctual_base::width;
 use punctual_calendar::Preview;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::execution::ExecutionState;
-use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_model::schedule::{DayTally, Schedule, ScheduleState, ScheduleStatus};
 use punctual_planner::identity;
 use punctual_state::reader::lists::{Listing, Size, has_label};
 use punctual_wire as wire;
@@ -124,6 +125,24 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         Ok(wire::UpcomingOccurrences { occurrences })
     });
     Reply::json(200, &found.await?)
+}
+
+pub(super) async fn days(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let today = DayTally::day_of(api.leader.now());
+    let (_, status) = schedule_rows(&api.replica.read(), &call.tenant()?, &call.schedule()?)?;
+    let one = |day: i64| {
+        let tally = status.days.get(&day).copied().unwrap_or_default();
+        let (year, month, day) = civil_from_days(day);
+        wire::ScheduleDay {
+            date: format!("{year:04}-{month:02}-{day:02}"),
+            succeeded: tally.succeeded,
+            failed: tally.failed,
+            cancelled: tally.cancelled,
+            worst_lateness_ms: tally.worst_lateness.0,
+        }
+    };
+    let days = (today - DayTally::DAYS + 1..=today).map(one).collect();
+    Reply::json(200, &wire::ScheduleDays { days })
 }
 
 fn state_word(state: &ScheduleState) -> &'static str {

@@ -1,0 +1,300 @@
+//! `GET /v1/overview`: does anything need somebody?
+//!
+//! Invariant: it reads what is in memory, and a bounded number of rows, whatever the cluster holds.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use crate::Api;
+use crate::access::{Right, Rights};
+use crate::call::Call;
+use crate::handlers::executions::group_name;
+use crate::handlers::{cluster, operations};
+use crate::problem::Error;
+use crate::reply::Reply;
+use crate::routes::{Route, handler};
+use punctual_base::fault::Fault;
+use punctual_base::time::duration::rough;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_base::width;
+use punctual_leader::hour::Activity;
+use punctual_model::policy::PauseInfo;
+use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
+use punctual_state::reader::lists::Listing;
+use punctual_wire::{self as wire, Concern, ConcernObject as About};
+
+/// Concerns that are shown; the rest is counted.
+const SHOWN: usize = 20;
+/// Tenants whose dead letters are looked at, and queues whose oldest work is.
+const LOOKED_INTO: usize = 50;
+/// Dead letters are news for so long.
+const NEWS: Millis = Millis::days(1);
+/// Work that has waited so long is late, if nothing of its queue runs; and if something does.
+const UNSERVED: Millis = Millis::secs(10);
+const CROWDED: Millis = Millis::minutes(5);
+/// A node that lacks so many entries is behind.
+const BEHIND: u64 = 10_000;
+
+pub(super) fn route() -> Route {
+    Route::new("GET", "/v1/overview", "getOverview", handler!(get))
+        .says("cluster", "What needs somebody, the worst first; load and lateness of the last hour.")
+        .asks_leader()
+        .needs(Right::Read)
+        .narrows()
+        .gives::<wire::Overview>(200, "Dead letters are those of the first 50 tenants, queues the 50 with the most ready work.")
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let found = api.long_read(move |api| {
+        let look = Look {
+            api,
+            rights: &call.rights,
+            now: api.leader.now(),
+        };
+        let mut all = [
+            look.dead_letters()?,
+            look.schedules()?,
+            look.queues()?,
+            look.operations(),
+        ]
+        .concat();
+        let mut answer = wire::Overview::default();
+        if call.rights.is_whole() {
+            all.extend(look.cluster());
+            let (minutes, mut hour) = (api.leader.last_hour(), Activity::default());
+            for (from, minute) in &minutes {
+                hour.join(minute);
+                answer.minutes.push(activity_out(*from, minute));
+            }
+            answer.hour = minutes.first().map(|(from, _)| activity_out(*from, &hour));
+        }
+        all.sort_by_key(|concern| (concern.object, Reverse(concern.count)));
+        answer.more = width::to_u64(all.len().saturating_sub(SHOWN));
+        all.truncate(SHOWN);
+        answer.concerns = all;
+        Ok(answer)
+    });
+    Reply::json(200, &found.await?)
+}
+
+fn activity_out(from: Timestamp, activity: &Activity) -> wire::Activity {
+    wire::Activity {
+        from: Some(from.into()),
+        started: activity.started(),
+        succeeded: activity.succeeded,
+        failed: activity.failed,
+        skipped: activity.skipped,
+        lateness_p50_ms: activity.lateness(50).0,
+        lateness_p99_ms: activity.lateness(99).0,
+    }
+}
+
+fn concern(object: About, id: &str, condition: &str, detail: String) -> Concern {
+    Concern {
+        object,
+        id: id.to_owned(),
+        condition: condition.to_owned(),
+        detail,
+        ..Concern::default()
+    }
+}
+
+fn paused(pause: &PauseInfo) -> String {
+    match &pause.reason {
+        Some(reason) => format!("paused by {}: {reason}", pause.by),
+        None => format!("paused by {}", pause.by),
+    }
+}
+
+/// One caller's look around.
+struct Look<'a> {
+    api: &'a Api,
+    rights: &'a Rights,
+    now: Timestamp,
+}
+
+impl Look<'_> {
+    fn cluster(&self) -> Vec<Concern> {
+        let mut all = Vec::new();
+        let mut add = |condition, detail| all.push(concern(About::Cluster, "", condition, detail));
+        let pause = self.api.replica.resident().cluster.paused.clone();
+        let late = self.api.leader.oldest_due().map(|at| self.now.since(at));
+        if let Some(pause) = pause {
+            add("paused", format!("Everything is {}", paused(&pause)));
+        } else if let Some(late) = late.filter(|late| *late >= UNSERVED) {
+            add("late", format!("Schedules fire {} late", rough(late)));
+        }
+        if !self.api.leader.clock().accepted {
+            add(
+                "clock",
+                "Nobody confirms the leader's clock, so time goes on without it".to_owned(),
+            );
+        }
+        let status = self.api.consensus.status();
+        for member in cluster::members(self.api, &status)
+            .iter()
+            .filter(|m| m.node != status.id)
+        {
+            let lacks = status
+                .last_log
+                .unwrap_or(0)
+                .saturating_sub(member.replicated_index.unwrap_or(0));
+            if member.clock_ahead_ms.is_none() {
+                add(
+                    "away",
+                    format!("Node {} does not answer the leader", member.node),
+                );
+            } else if lacks >= BEHIND {
+                add(
+                    "behind",
+                    format!("Node {} lacks {lacks} entries of the log", member.node),
+                );
+            }
+        }
+        all
+    }
+
+    fn dead_letters(&self) -> Result<Vec<Concern>, Fault> {
+        let listing = Listing::of(&self.api.replica);
+        let tenants = self.api.replica.resident().tenant_numbers.clone();
+        let reached = tenants
+            .iter()
+            .filter(|(name, _)| self.rights.reaches_tenant(name.as_str()));
+        let mut all = Vec::new();
+        for (tenant, no) in reached.take(LOOKED_INTO) {
+            let (groups, _) = listing.dead_groups(*no)?;
+            let resident = self.api.replica.resident();
+            for (group, row) in groups {
+                if self.now.since(row.last_at) > NEWS
+                    || !self.rights.reaches_work_in(&resident, row.queue)
+                {
+                    continue;
+                }
+                let mut detail = format!(
+                    "{} dead letter{}",
+                    row.count,
+                    if row.count == 1 { "" } else { "s" }
+                );
+                detail.extend(
+                    resident
+                        .queue_name(row.queue)
+                        .map(|queue| format!(" in {queue}")),
+                );
+                let error = [&row.error_type, &row.message].into_iter();
+                let error = error.filter(|text| self.rights.sees_payloads() && !text.is_empty());
+                detail.extend(error.map(|text| format!(": {text}")));
+                all.push(Concern {
+                    tenant: Some(tenant.to_string()),
+                    count: row.count,
+                    ..concern(About::DeadLetters, &group_name(group), "failed", detail)
+                });
+            }
+        }
+        Ok(all)
+    }
+
+    /// Of those that were in trouble lately, the ones that still are.
+    fn schedules(&self) -> Result<Vec<Concern>, Fault> {
+        let troubled = self.api.replica.resident().cluster.troubled.clone();
+        let mut all = Vec::new();
+        for (no, id) in troubled.iter().rev() {
+            // One reader a schedule: apply waits while it lives.
+            let reader = self.api.replica.read();
+            let tenant = reader
+                .tenants
+                .get(no)
+                .filter(|row| self.rights.reaches_tenant(row.id.as_str()));
+            let found = reader
+                .schedule(*no, id)?
+                .filter(|(row, _)| self.rights.reaches_work_in(&reader, row.queue));
+            let Some((tenant, (_, status))) = tenant.zip(found) else {
+                continue;
+            };
+            let (condition, what) = match (&status.state, status.alarm) {
+                (ScheduleState::Paused(pause), _) if pause.by == PAUSED_BY_ITSELF => (
+                    "paused",
+                    format!(
+                        "paused itself after {} failures in a row",
+                        status.failures_in_row
+                    ),
+                ),
+                (_, Some(alarm)) if alarm.due_key.is_none() => (
+                    "late",
+                    format!(
+                        "has not succeeded for {}",
+                        rough(self.now.since(alarm.since))
+                    ),
+                ),
+                _ => continue,
+            };
+            all.push(Concern {
+                tenant: Some(tenant.id.to_string()),
+                ..concern(
+                    About::Schedule,
+                    id.as_str(),
+                    condition,
+                    format!("{id} {what}"),
+                )
+            });
+        }
+        Ok(all)
+    }
+
+    fn queues(&self) -> Result<Vec<Concern>, Fault> {
+        let mut waiting = Vec::new();
+        let resident = self.api.replica.resident();
+        for (no, row) in &resident.queues {
+            let depth = crate::reads::backlog(&resident, *no);
+            if depth.ready > 0 && self.rights.reaches_queue(row.id.as_str()) {
+                waiting.push((*no, row.id.clone(), row.paused.clone(), depth));
+            }
+        }
+        drop(resident);
+        waiting.sort_by_key(|(.., depth)| Reverse(depth.ready));
+        let mut all = Vec::new();
+        for (no, name, pause, depth) in waiting.into_iter().take(LOOKED_INTO) {
+            let oldest = self.api.replica.read().oldest_ready(no)?;
+            let wait = self.now.since(oldest.unwrap_or(self.now));
+            let (condition, why) = match pause {
+                Some(pause) => ("paused", paused(&pause)),
+                None if depth.leased == 0 && wait >= UNSERVED => {
+                    ("late", "nothing runs".to_owned())
+                }
+                None if wait >= CROWDED => ("late", format!("{} running", depth.leased)),
+                None => continue,
+            };
+            let detail = format!(
+                "{} ready in {name}, the oldest for {}; {why}",
+                depth.ready,
+                rough(wait)
+            );
+            all.push(Concern {
+                count: depth.ready,
+                ..concern(About::Queue, name.as_str(), condition, detail)
+            });
+        }
+        Ok(all)
+    }
+
+    fn operations(&self) -> Vec<Concern> {
+        let resident = self.api.replica.resident();
+        let one = |row: &punctual_model::operation::Operation| {
+            let punctual_model::operation::OperationState::Paused(pause) = &row.state else {
+                return None;
+            };
+            let shown = operations::shown(&resident, self.rights, row)?;
+            let detail = format!(
+                "Operation {} ({}) is {}",
+                row.id,
+                shown.action.as_str(),
+                paused(pause)
+            );
+            Some(Concern {
+                tenant: Some(shown.tenant),
+                count: shown.left,
+                ..concern(About::Operation, &row.id.to_string(), "paused", detail)
+            })
+        };
+        resident.operations.values().filter_map(one).collect()
+    }
+}

@@ -1,0 +1,129 @@
+//! `punctual completions`: words from the definition of the command line, names from the server.
+//!
+//! A shell's script calls the hidden `punctual names -- WORDS…` with the line so far. Invariant: that says nothing but names,
+//! whatever goes wrong, and waits for a second at most.
+
+use std::time::Duration;
+
+use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches};
+use clap_complete::Shell;
+use serde_json::Value;
+
+use super::Arguments;
+use super::args::Connection;
+use super::output::Output;
+use punctual_client::{Call, Method};
+use punctual_wire::Page;
+
+/// Stands for the word that is being typed, to see which argument takes it.
+const MARK: &str = "\u{1}";
+
+const BASH: &str = r#"
+_punctual_names() {
+    COMPREPLY=($("$1" names -- "${COMP_WORDS[@]:0:COMP_CWORD+1}" 2>/dev/null))
+    [ ${#COMPREPLY[@]} -gt 0 ] || _punctual "$@"
+}
+complete -F _punctual_names -o bashdefault -o default punctual
+"#;
+const ZSH: &str = r#"
+_punctual_names() {
+    local -a names=(${(f)"$($words[1] names -- "${(@)words[1,CURRENT]}" 2>/dev/null)"})
+    if (( $#names )); then compadd -a names; else _punctual "$@"; fi
+}
+compdef _punctual_names punctual
+"#;
+const FISH: &str = r#"
+function __punctual_names
+    set -l word (commandline -ct)
+    punctual names -- (commandline -opc) "$word" 2>/dev/null
+end
+complete -c punctual -a '(__punctual_names)'
+complete -c punctual -l queue -l schedule -l tenant -x -a '(__punctual_names)'
+"#;
+
+pub(super) fn script(shell: Shell, output: &Output) {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Arguments::command(), "punctual", &mut script);
+    let names = match shell {
+        Shell::Bash => BASH,
+        Shell::Zsh => ZSH,
+        Shell::Fish => FISH,
+        _ => "",
+    };
+    script.extend(names.as_bytes());
+    output.pass_on(false, &script);
+}
+
+/// The list that holds names for the marked word, and the field of its items that is the name.
+fn wanted(matches: &ArgMatches, noun: &str) -> Option<(&'static str, &'static str)> {
+    let is_marked = |id: &&str| {
+        matches
+            .try_get_raw(id)
+            .ok()
+            .flatten()
+            .is_some_and(|mut values| values.any(|v| v == MARK))
+    };
+    match matches
+        .ids()
+        .map(clap::Id::as_str)
+        .filter(|id| id.starts_with(char::is_lowercase))
+        .find(is_marked)
+    {
+        Some("schedule") => Some(("schedules", "schedule_id")),
+        Some("queue" | "queues" | "notify_queue") => Some(("queues", "queue")),
+        Some("tenant") => Some(("tenants", "tenant")),
+        Some("name") if noun == "tenant" => Some(("tenants", "tenant")),
+        Some("worker") => Some(("workers", "worker_id")),
+        Some("operation" | "made_by") => Some(("operations", "operation")),
+        Some("token") => Some(("tokens", "token")),
+        _ => wanted(matches.subcommand()?.1, noun),
+    }
+}
+
+/// The names that the last of `words` may become; of schedules a thousand that begin so, of others among the first thousand.
+pub(super) async fn names(words: &[String]) -> Option<Vec<String>> {
+    let (typed, before) = words.split_last()?;
+    let line = before.iter().map(String::as_str).chain([MARK]);
+    let matches = Arguments::command()
+        .ignore_errors(true)
+        .try_get_matches_from(line)
+        .ok()?;
+    let (list, field) = wanted(&matches, matches.subcommand_name().unwrap_or_default())?;
+    // A line that is not whole gets no defaults from the parser.
+    let plain = Connection::augment_args(Command::new(""))
+        .try_get_matches_from([""])
+        .ok()?;
+    let mut connection = Connection::from_arg_matches(&plain).ok()?;
+    connection.update_from_arg_matches(&matches).ok()?;
+    connection.timeout = Duration::from_secs(1);
+    let call = match list {
+        "schedules" => Call::new(
+            Method::Get,
+            format!("/v1/tenants/{}/schedules", connection.tenant),
+        )
+        .query("prefix", Some(typed).filter(|typed| !typed.is_empty())),
+        _ => Call::new(Method::Get, format!("/v1/{list}")),
+    };
+    let page = connection
+        .client()
+        .ok()?
+        .call_once::<Page<Value>>(call.query("page_size", Some(1_000)))
+        .await
+        .ok()?;
+    let all = page
+        .value
+        .items
+        .iter()
+        .filter_map(|item| item[field].as_str());
+    // Workers choose their own names: nothing that a shell would act on gets onto the line.
+    let is_plain = |name: &&str| {
+        name.chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    };
+    Some(
+        all.filter(is_plain)
+            .filter(|name| name.starts_with(typed))
+            .map(str::to_owned)
+            .collect(),
+    )
+}

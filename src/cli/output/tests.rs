@@ -1,0 +1,72 @@
+//! What is printed for people.
+
+use super::testing::captured;
+use super::*;
+
+#[test]
+fn tables_are_aligned_without_trailing_blanks() {
+    let (output, out, _) = captured(Format::Table, false);
+    let row = |a: &str, b: &str| vec![a.to_owned(), b.to_owned()];
+    output.table(
+        &["ID", "STATE"],
+        &[row("long-name", "ready"), row("é", "succeeded")],
+    );
+    assert_eq!(
+        out.text(),
+        "ID         STATE\nlong-name  ready\né          succeeded\n"
+    );
+}
+
+#[test]
+fn tables_fit_the_terminal_and_say_what_had_no_room() {
+    for (columns, row, note) in [
+        (32, "name  xxxxxxxxxxxxxxxxxxx…  last", ""),
+        (24, "name  xxxxxxxxxxxxxxxx…", "no room for C"),
+    ] {
+        let (mut output, out, err) = captured(Format::Table, false);
+        output.columns = Some(columns);
+        output.table(
+            &["A", "B", "C"],
+            &[vec!["name".into(), "x".repeat(99), "last".into()]],
+        );
+        assert_eq!(out.text().lines().last(), Some(row));
+        assert_eq!(err.text().split(':').next(), Some(note));
+    }
+}
+
+#[test]
+fn text_from_elsewhere_cannot_command_the_terminal() {
+    let (output, out, _) = captured(Format::Table, false);
+    output.line("a\u{1b}[2Jb\rc\u{7}");
+    assert_eq!(out.text(), "a\u{fffd}[2Jb\u{fffd}c\u{fffd}\n");
+}
+
+#[test]
+fn colours_are_added_to_states_only_when_wanted() {
+    let (output, out, _) = captured(Format::Table, true);
+    output.line("e1  succeeded  x");
+    assert_eq!(out.text(), "e1  \u{1b}[32msucceeded\u{1b}[0m  x\n");
+}
+
+#[test]
+fn a_problem_shows_detail_place_and_code() {
+    let (output, _, err) = captured(Format::Table, false);
+    let problem = punctual_wire::Problem {
+        status: 422,
+        code: "invalid_request".into(),
+        detail: "Fields are wrong.".into(),
+        errors: vec![punctual_wire::FieldError {
+            pointer: "/rule/cron".into(),
+            code: "cron_syntax".into(),
+            detail: "\"61\" is above 59".into(),
+        }],
+        ..punctual_wire::Problem::default()
+    };
+    let failure = Failure::Call(punctual_client::Error::Problem(Box::new(problem)));
+    output.failure(&failure);
+    assert_eq!(
+        err.text(),
+        "error: Fields are wrong. (422 invalid_request)\n  at /rule/cron: \"61\" is above 59\n"
+    );
+    assert_eq!(failure.code(), Code::Failed);
+}

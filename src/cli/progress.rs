@@ -1,0 +1,102 @@
+//! How far something is that takes a while.
+//!
+//! Callers: imports, operations, backups, snapshots, new members. Invariant: nothing is said in the first two seconds, and all
+//! of it goes to standard error: a bar that redraws itself on a terminal, else a line every two seconds.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::output::Output;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How often a bar is drawn, and how often whoever follows something asks about it.
+pub(super) const STEP: Duration = Duration::from_millis(250);
+const CELLS: u64 = 24;
+
+/// See the module. The bar goes when this is dropped.
+pub(super) struct Progress<'a> {
+    output: &'a Output,
+    began: Instant,
+    next: Instant,
+}
+
+impl<'a> Progress<'a> {
+    pub(super) fn new(output: &'a Output) -> Self {
+        let began = Instant::now();
+        Self {
+            output,
+            began,
+            next: began + PATIENCE,
+        }
+    }
+
+    /// `share` is what is done and what there is in all; `None`: nobody knows, and the bar only moves.
+    pub(super) fn show(&mut self, share: Option<(u64, u64)>, text: &str) {
+        let now = Instant::now();
+        if now < self.next {
+            return;
+        }
+        let seconds = (now - self.began).as_secs();
+        if !self.output.redraws() {
+            self.next = now + PATIENCE;
+            return self.output.note(&format!("{text} ({seconds} s)"));
+        }
+        self.next = now + STEP;
+        let is_full = |cell: u64| match share {
+            Some((done, all)) => cell < done.saturating_mul(CELLS) / all.max(1),
+            None => cell == seconds % CELLS,
+        };
+        let bar: String = (0..CELLS)
+            .map(|cell| if is_full(cell) { '█' } else { '░' })
+            .collect();
+        self.output.redraw(&format!("{bar} {text} ({seconds} s)"));
+    }
+
+    /// Waits for `work`, and meanwhile shows what `look` finds.
+    pub(super) async fn during<T>(
+        mut self,
+        work: impl Future<Output = T>,
+        look: impl AsyncFn() -> (Option<(u64, u64)>, String),
+    ) -> T {
+        let showing = async {
+            loop {
+                tokio::time::sleep_until(self.next).await;
+                let (share, text) = look().await;
+                self.show(share, &text);
+            }
+        };
+        tokio::select! {
+            done = work => done,
+            never = showing => never,
+        }
+    }
+}
+
+impl Drop for Progress<'_> {
+    fn drop(&mut self) {
+        self.output.redraw("");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::output::{Format, testing::captured};
+
+    #[test]
+    fn it_is_silent_at_first_and_then_says_a_line_now_and_then() {
+        let (output, out, err) = captured(Format::Table, false);
+        let mut progress = Progress::new(&output);
+        progress.next += Duration::from_secs(600);
+        progress.show(None, "early");
+        progress.next = Instant::now();
+        progress.show(Some((1, 2)), "half");
+        assert!(
+            err.text().starts_with("half (") && out.text().is_empty(),
+            "{}",
+            err.text()
+        );
+        assert!(progress.next >= progress.began + PATIENCE);
+    }
+}

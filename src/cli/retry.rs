@@ -1,0 +1,73 @@
+//! `punctual execution retry`: run again what failed, by name or all that match.
+
+use clap::Args;
+
+use super::execution::{replay, show_moved};
+use super::exit::Code;
+use super::failure::Failure;
+use super::operation::{self, Care, Filter};
+use super::output::Output;
+use punctual_client::{Client, Error};
+use punctual_wire::{ExecutionState, Replay, RetryNow};
+
+/// What `execution retry` is given.
+#[derive(Debug, Args)]
+#[command(mut_group("Filter", |group| group.required(false)))]
+pub(super) struct Retry {
+    /// Their ids. Without any, filters choose dead letters, and an operation runs them again.
+    #[arg(value_name = "EXECUTION", required_unless_present = "Filter",
+          conflicts_with_all = ["Filter", "rate", "ramp", "canary", "max_failed", "dry_run", "wait"])]
+    executions: Vec<String>,
+    #[command(flatten)]
+    filter: Filter,
+    #[command(flatten)]
+    care: Care,
+}
+
+pub(super) async fn run(
+    mut retry: Retry,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    if retry.executions.is_empty() {
+        if retry
+            .filter
+            .states
+            .drain(..)
+            .any(|state| state != ExecutionState::DeadLettered)
+        {
+            return Err(Failure::usage(
+                "--state: filters choose what is dead_lettered; name other executions by their ids",
+            ));
+        }
+        return operation::replay(retry.filter, retry.care, client, output).await;
+    }
+    for id in &retry.executions {
+        let reason = retry.care.reason.clone();
+        match client
+            .retry_execution_now(
+                id,
+                &RetryNow {
+                    reason: reason.clone(),
+                },
+            )
+            .await
+        {
+            Ok(answer) => output.answer(&answer, |e| show_moved(e, output)),
+            Err(Error::Problem(problem)) if problem.code == "already_final" => {
+                replay(
+                    id,
+                    &Replay {
+                        force: None,
+                        reason,
+                    },
+                    client,
+                    output,
+                )
+                .await?;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(Code::Ok)
+}

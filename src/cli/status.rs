@@ -1,0 +1,58 @@
+//! `punctual status`: what needs somebody.
+
+use super::exit::Code;
+use super::failure::Failure;
+use super::occurrence::{millis, shown};
+use super::output::Output;
+use punctual_client::Client;
+use punctual_wire::{Concern, ConcernObject};
+
+pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failure> {
+    let answer = client.overview().await?;
+    output.answer(&answer, |overview| {
+        if overview.concerns.is_empty() {
+            output.line("nothing needs you");
+        }
+        for concern in &overview.concerns {
+            output.line(&format!("{:6}  {}", concern.condition, concern.detail));
+            output.line(&format!(
+                "        punctual {}",
+                way(concern, client.tenant())
+            ));
+        }
+        if overview.more > 0 {
+            output.line(&format!("and {} more", overview.more));
+        }
+        if let Some(hour) = &overview.hour {
+            output.line(&format!(
+                "since {}: {} succeeded, {} failed, {} skipped; lateness p50 {}, p99 {}",
+                shown(hour.from),
+                hour.succeeded,
+                hour.failed,
+                hour.skipped,
+                millis(hour.lateness_p50_ms),
+                millis(hour.lateness_p99_ms),
+            ));
+        }
+    });
+    Ok(Code::Ok)
+}
+
+/// The command that says more.
+fn way(concern: &Concern, own: &str) -> String {
+    let words = match concern.object {
+        ConcernObject::Cluster => return "cluster status".to_owned(),
+        ConcernObject::DeadLetters => "execution list --group",
+        ConcernObject::Schedule => "schedule get",
+        ConcernObject::Queue => "queue explain",
+        ConcernObject::Operation => "operation get",
+    };
+    let other = concern.tenant.as_deref().filter(|tenant| *tenant != own);
+    format!(
+        "{words} {}{}",
+        concern.id,
+        other
+            .map(|tenant| format!(" --tenant {tenant}"))
+            .unwrap_or_default()
+    )
+}

@@ -1,0 +1,59 @@
+//! Charts, drawn here as SVG with attributes and classes only: the pages' policy allows no inline style.
+//!
+//! Callers: templates. Invariant: only numbers and text of our own are written.
+
+use std::fmt;
+
+use askama::filters::HtmlSafe;
+
+const SLOTS: usize = 60;
+/// Of a slot, and of the tallest bar, in the units of the picture.
+const WIDTH: usize = 10;
+const HEIGHT: f64 = 60.0;
+
+/// The minutes of an hour, each a pale bar with a strong one in front. The scale is logarithmic: one burst would flatten all else.
+pub(crate) struct Bars {
+    /// What the pale and the strong bars say.
+    pub(crate) names: [&'static str; 2],
+    /// Colour of the strong ones.
+    pub(crate) class: &'static str,
+    pub(crate) unit: fn(u64) -> String,
+    /// Oldest first; the last one stands at the right edge.
+    pub(crate) minutes: Vec<[u64; 2]>,
+}
+
+impl HtmlSafe for Bars {}
+
+impl fmt::Display for Bars {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let most = self.minutes.iter().flatten().copied().max().unwrap_or(0);
+        let log = |value: u64| f64::from(u32::try_from(value).unwrap_or(u32::MAX)).ln_1p();
+        let ([pale, strong], class, top) = (self.names, self.class, (self.unit)(most));
+        write!(
+            f,
+            "<figure><svg role=\"img\" aria-label=\"{pale} by minute: {top} at most\" viewBox=\"0 0 {} {HEIGHT}\" \
+             preserveAspectRatio=\"none\">",
+            SLOTS * WIDTH
+        )?;
+        for (layer, class) in ["pale", class].into_iter().enumerate() {
+            write!(f, "<path class=\"{class}\" d=\"M0 0")?;
+            for (slot, values) in (0..SLOTS).rev().zip(self.minutes.iter().rev()) {
+                if values[layer] > 0 {
+                    let height = HEIGHT * log(values[layer]) / log(most);
+                    write!(
+                        f,
+                        "M{} {HEIGHT}v-{height:.0}h{}V{HEIGHT}",
+                        slot * WIDTH,
+                        WIDTH - 2
+                    )?;
+                }
+            }
+            f.write_str("\"/>")?;
+        }
+        write!(
+            f,
+            "</svg><figcaption><span>1 h ago</span><span><i class=\"pale\"></i> {pale} <i class=\"{class}\"></i> {strong} · \
+             up to {top}, log scale</span><span>now</span></figcaption></figure>"
+        )
+    }
+}

@@ -1,0 +1,189 @@
+//! What people do with the command line, against a real node.
+
+#![allow(
+    clippy::expect_used,
+    clippy::disallowed_methods,
+    reason = "a test fails by panicking, and waits for real processes"
+)]
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+mod processes;
+
+use processes::{PATIENCE, Process, free_address, punctual};
+
+/// What every secret here begins with.
+const PLANTED: &str = "5ec2e75ec2e7";
+
+/// A node that asks for tokens and logs all it can, with a secret in every place where one enters.
+struct Node {
+    _process: Process,
+    dir: tempfile::TempDir,
+    url: String,
+}
+
+impl Node {
+    fn start() -> Self {
+        let (dir, listen) = (tempfile::tempdir().expect("a directory"), free_address());
+        fs::create_dir(dir.path().join("secrets")).expect("a directory");
+        let config = format!(
+            "node_id = 1\ndata_dir = \"data\"\nlisten = \"{listen}\"\nadmin_token_file = \"token\"\n\
+             peer_secret = \"{PLANTED:1<64}\"\n[log]\nlevel = \"trace,openraft=info\"\n\
+             [http_calls]\nprivate_networks = true\nsecrets = \"secrets\"\n"
+        );
+        for (name, text) in [
+            ("node.toml", config),
+            ("token", format!("punctual_{PLANTED:2<64}")),
+            ("secrets/filed", format!("{PLANTED:3<32}")),
+        ] {
+            fs::write(dir.path().join(name), text).expect("a file");
+        }
+        let log = File::create(dir.path().join("log")).expect("a log");
+        let mut serve = punctual(&["serve", "--config", "node.toml"]);
+        serve.env("PUNCTUAL_SECRET_SET", format!("{PLANTED:4<32}"));
+        serve.stdout(log.try_clone().expect("the log")).stderr(log);
+        let process = serve.current_dir(&dir).spawn().expect("the binary starts");
+        let node = Self {
+            _process: Process(process),
+            dir,
+            url: format!("http://{listen}"),
+        };
+        node.shell("until punctual status; do sleep 0.1; done");
+        node
+    }
+
+    /// Runs lines that must all succeed; everything that they said.
+    fn shell(&self, lines: &str) -> String {
+        let place = Path::new(env!("CARGO_BIN_EXE_punctual"))
+            .parent()
+            .expect("its directory");
+        let script = format!(
+            "exec 2>&1; set -e; PATH='{}':$PATH; export PUNCTUAL_TOKEN=$(cat token)\n{lines}",
+            place.display()
+        );
+        let mut shell = Command::new("timeout");
+        shell.args([&PATIENCE.as_secs().to_string(), "bash", "-c", &script]);
+        let out = shell
+            .env("PUNCTUAL_SERVER", &self.url)
+            .current_dir(&self.dir)
+            .output()
+            .expect("a shell");
+        let said = String::from_utf8_lossy(&out.stdout).into_owned();
+        assert!(out.status.success(), "{lines}\n{said}");
+        said
+    }
+
+    fn says(&self, lines: &str, words: &str) {
+        let said = self.shell(lines);
+        assert!(said.contains(words), "{lines}\n{said}");
+    }
+}
+
+#[test]
+fn what_failed_is_seen_and_runs_again() {
+    let node = Node::start();
+    node.shell(
+        "punctual worker run --queue mail -- false >/dev/null 2>&1 &
+         for id in a b c; do punctual execution submit --id $id --kind k --queue mail --max-attempts 1 --wait || true; done
+         kill $!; wait",
+    );
+    node.says("punctual status", "3 dead letters in mail");
+    node.says("punctual execution list --since 1h | wc -l", "4");
+    node.says("punctual execution list --until 1h | wc -l", "1");
+    node.says("punctual execution retry a", "a runs again as");
+    let retry = "punctual execution retry --state dead_lettered --since 1h --queue mail";
+    node.says(&format!("{retry} --dry-run"), "2 would be dealt with");
+    node.says(&format!("{retry} --wait"), "2 made");
+    node.says(
+        "! punctual execution retry --state ready",
+        "name other executions by their ids",
+    );
+    node.says("! punctual execution retry", "required");
+    node.says(
+        "punctual cluster pause --reason drill; punctual cluster status",
+        "drill",
+    );
+}
+
+#[test]
+fn the_shell_completes_names_errors_name_flags_and_reads_can_be_watched() {
+    let node = Node::start();
+    node.shell("punctual schedule put billing.close --every 1d --queue books");
+    for (line, offered) in [
+        ("schedule get bi", "billing.close"),
+        ("execution list --queue bo", "books"),
+        ("queue stats ''", "books default"),
+        ("sche", "schedule"),
+    ] {
+        let typed = format!(
+            "source <(punctual completions bash); COMP_WORDS=(punctual {line}); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
+             _punctual_names punctual \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"; echo \"[${{COMPREPLY[*]}}]\""
+        );
+        node.says(&typed, &format!("[{offered}]"));
+    }
+    node.says("! punctual schedule put x --cron '61 * * * *'", "--cron: ");
+    node.says(
+        "punctual schedule list --watch | head -4 | grep -c billing.close",
+        "2",
+    );
+    node.says(
+        "! punctual schedule trigger billing.close --watch",
+        "only read",
+    );
+}
+
+/// A server that answers every request with its head, under the status that the path names.
+fn echo() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("its address"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head = lines
+                .take_while(|line| !line.is_empty())
+                .collect::<Vec<_>>()
+                .join(" ");
+            let (status, length) = (head.get(5..8).unwrap_or("400"), head.len());
+            let _hung_up = write!(
+                stream,
+                "HTTP/1.1 {status} X\r\nlocation: /{head}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{head}"
+            );
+        }
+    });
+    url
+}
+
+#[test]
+fn no_secret_is_in_any_log_page_metric_or_error() {
+    let (node, echo) = (Node::start(), echo());
+    let said = node.shell(&format!(
+        r#"get() {{ curl -sS -i --oauth2-bearer "$PUNCTUAL_TOKEN" "$PUNCTUAL_SERVER$1"; }}
+        for status in 200 302 500; do
+          punctual execution submit --id e$status --get {echo}/$status --header 'x-a: ${{filed}}' --header 'x-b: ${{SET}}' \
+            --sign filed --max-attempts 1 --wait || true
+          get /t/default/executions/e$status
+        done
+        for wrong in punctual_{PLANTED:5<64} {PLANTED}; do
+          PUNCTUAL_TOKEN=$wrong punctual status || true
+          PUNCTUAL_TOKEN=$wrong get /v1/queues
+          curl -sS -i -H "Origin: $PUNCTUAL_SERVER" -d token=$wrong $PUNCTUAL_SERVER/sign-in
+        done
+        curl -sS -i -H "Origin: $PUNCTUAL_SERVER" -d token=$PUNCTUAL_TOKEN $PUNCTUAL_SERVER/sign-in
+        for path in / /audit /cluster /t/default/dead-letters /metrics /v1/cluster /v1/tokens /v1/audit \
+          '/v1/tenants/default/executions?view=full'; do get "$path"; done
+        punctual config dump --config node.toml
+        sed 's/^peer_secret = "/peer_secret = /' node.toml > broken.toml
+        punctual config check --config broken.toml || true
+        punctual --help; cat log; grep -rao {PLANTED} data || true"#
+    ));
+    assert!(
+        said.contains("x-a: ") && said.contains("x-b: "),
+        "the calls were made: {said:.2000}"
+    );
+    let leaks: Vec<_> = said.lines().filter(|line| line.contains(PLANTED)).collect();
+    assert!(leaks.is_empty(), "{leaks:#?}");
+}
