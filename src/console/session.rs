@@ -97,9 +97,23 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
             return draw(visitor, Some(&problem), false);
         }
     };
+    // Of all rights, only that to see payloads is not passed on unasked.
+    let own = visitor
+        .call_as(
+            credential,
+            "GET",
+            ("/v1/tokens:self", &[]),
+            &[],
+            Bytes::new(),
+        )
+        .await;
+    let body = format!(
+        r#"{{"payloads":{}}}"#,
+        read::<Token>(&own).is_ok_and(|own| own.payloads)
+    );
     let mint = ("/v1/tokens:mint", &[("reason", "console")][..]);
     let reply = visitor
-        .call_as(credential, "POST", mint, &[], Bytes::new())
+        .call_as(credential, "POST", mint, &[], body.into())
         .await;
     let secret = match read::<NewToken>(&reply) {
         Ok(minted) => minted.secret,
