@@ -19,6 +19,7 @@ pub mod cli;
 pub mod compare;
 pub mod config;
 pub mod crontab;
+pub mod import;
 pub mod node;
 
 /// For programs in Rust that talk to Punctual: the typed client, the worker loop, the JSON types, and conversions from the

@@ -25,6 +25,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("src/compare", &[]),
     ("src/config", &[]),
     ("src/crontab", &[]),
+    ("src/import", &["src/crontab"]),
     ("src/node", &["src/config"]),
     ("src/backup", &["src/config", "src/node"]),
     (
@@ -34,6 +35,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "src/compare",
             "src/config",
             "src/crontab",
+            "src/import",
             "src/node",
         ],
     ),

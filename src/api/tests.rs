@@ -15,6 +15,7 @@ mod cases_fields;
 mod cases_leases;
 mod cases_limits;
 mod cases_rehearsals;
+mod cases_reports;
 mod cases_schedules;
 mod cases_times;
 mod cases_waiting;

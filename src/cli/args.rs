@@ -230,6 +230,9 @@ pub(super) enum Noun {
     /// For the script of `completions`: names that the last word may become.
     #[command(hide = true)]
     Names { words: Vec<String> },
+    /// What a worker of root starts for a command of another user.
+    #[command(hide = true)]
+    ExecAs { user: String, command: Vec<String> },
 }
 
 /// Why, and how long, a queue, tenant, kind or the cluster is paused.

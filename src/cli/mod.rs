@@ -1,7 +1,7 @@
 //! The command line: noun, then verb.
 //!
-//! Purpose: everything that `punctual …` does, on top of `client`, `worker`, `crontab`, `compare`, `config` and
-//! `node`.
+//! Purpose: everything that `punctual …` does, on top of `client`, `worker`, `crontab`, `import`, `compare`,
+//! `config` and `node`.
 //! Callers: `main`. Invariants:
 //! 1. Only `output` prints; everything else hands it values.
 //! 2. Every way to fail has an exit code of [`exit::Code`], and a message that names the place and the fix.
@@ -56,6 +56,7 @@ pub use args::Arguments;
 use args::{Connection, Noun};
 use failure::Failure;
 use output::Output;
+use punctual_client::worker::process::exec_as;
 
 /// Verbs that only read, and so may be watched.
 const READS: &[&str] = &[
@@ -148,6 +149,9 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         Noun::Store(verb) => store::run(&verb, output),
         Noun::Backup(verb) => block_on(backup::run(verb, &connection, output)),
         Noun::Worker(words) => block_on(workers::run(*words, &connection, output)),
+        Noun::ExecAs { user, command } => {
+            match exec_as(&user, &command).map_err(Failure::other)? {}
+        }
         noun => block_on(call(noun, &connection, output)),
     }
 }

@@ -15,7 +15,9 @@ use super::failure::Failure;
 use super::output::Output;
 use punctual_base::time::Millis;
 use punctual_client::worker::http::{self, HttpHandler};
-use punctual_client::worker::process::{Ending, Observer, ProcessHandler, Source, Stream};
+use punctual_client::worker::process::{
+    AsCron, Ending, Observer, ProcessHandler, Source, Stream, USER_LABEL,
+};
 use punctual_client::worker::{self, Handler, Outcome, Settings, Shutdown, Summary, Work, Worker};
 
 /// What `worker` is given.
@@ -30,8 +32,14 @@ pub(super) struct Run {
     /// A queue to serve; several in order of preference. '*' alone: every queue.
     #[arg(long = "queue", short, required = true, value_name = "QUEUE")]
     queues: Vec<String>,
-    /// Commands at a time.
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    /// Commands at a time (default: 1; with --run-payload-commands 100, because under cron none waits for another).
+    #[arg(
+        long,
+        default_value_t = 1,
+        default_value_if("run_payload_commands", "true", "100"),
+        hide_default_value = true
+    )]
+    #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     slots: u32,
     /// Length of a lease; renewed every third of it.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
@@ -49,12 +57,20 @@ pub(super) struct Run {
     #[arg(long, requires = "command")]
     shell: bool,
     /// Run what each payload says, as `import crontab` writes it and as cron would: in the user's home, with cron's
-    /// environment. Whoever may submit to the queue may then run anything as this user.
+    /// environment. Whoever may submit to the queue may then run anything as this user; a worker of root becomes the
+    /// user that the payload names.
     #[arg(long, conflicts_with_all = ["command", "shell"])]
     run_payload_commands: bool,
     /// Run commands that were written for another user as this one.
     #[arg(long, requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     ignore_payload_user: bool,
+    /// Run only commands that name one of these users, such as ann,www-data; '*': any, but none that names no user.
+    #[arg(long, value_delimiter = ',', requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
+    users: Vec<String>,
+    /// Mail what a command writes to its MAILTO, else to its user, with this program: /usr/sbin/sendmail, or one like it.
+    #[arg(long, value_parser = mail_program, value_name = "PROGRAM")]
+    #[arg(requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
+    mail_with: Option<String>,
     /// Make the HTTP calls that `--post` and `--get` of `schedule put` ask for. See docs/worker.md.
     #[arg(long, conflicts_with_all = ["command", "shell", "run_payload_commands", "kinds"])]
     http: bool,
@@ -92,12 +108,44 @@ pub(super) struct Run {
     command: Vec<String>,
 }
 
+/// A mistake shows now, not when the first mail is lost.
+fn mail_program(text: &str) -> Result<String, &'static str> {
+    let program = PathBuf::from(text.split_whitespace().next().unwrap_or_default());
+    let is_there = program.is_absolute() && program.is_file();
+    is_there
+        .then(|| text.to_owned())
+        .ok_or("give the whole path of a program that is there, such as /usr/sbin/sendmail")
+}
+
+/// This program again. Linux's link leads to it also after an upgrade has replaced its file.
+fn switch_with() -> Vec<String> {
+    let program = if cfg!(target_os = "linux") {
+        Ok("/proc/self/exe".into())
+    } else {
+        std::env::current_exe()
+    };
+    let words = |path: PathBuf| {
+        [&path.to_string_lossy(), "exec-as", "--"]
+            .map(String::from)
+            .into()
+    };
+    program.map(words).unwrap_or_default()
+}
+
 impl Run {
     fn source(&self) -> Source {
         if self.run_payload_commands {
-            Source::Payload {
+            Source::Payload(AsCron {
                 ignore_user: self.ignore_payload_user,
-            }
+                users: self.users.clone(),
+                switch_with: switch_with(),
+                mail_with: self
+                    .mail_with
+                    .iter()
+                    .flat_map(|m| m.split_whitespace())
+                    .map(String::from)
+                    .collect(),
+            })
         } else if self.shell {
             Source::Shell(self.command.join(" "))
         } else {
@@ -151,7 +199,13 @@ pub(super) async fn run(
 ) -> Result<Code, Failure> {
     super::logging::to_stderr("warn", crate::config::LogFormat::Text)?;
     let client = connection.client()?;
-    let settings = args.settings();
+    let mut settings = args.settings();
+    if let Source::Payload(cron) = args.source() {
+        let users = cron
+            .announced()
+            .map_err(|why| Failure::usage(format!("--users: {why}")))?;
+        settings.labels.entry(USER_LABEL.into()).or_insert(users);
+    }
     // It outlives this call in the handler, so it has an output of its own.
     let watch = Watch {
         output: output.for_worker(),

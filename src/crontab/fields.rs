@@ -7,7 +7,7 @@ use super::line::{BLANKS, split_word};
 use super::{Dialect, Flavour};
 
 /// The words after `@` that name times, as cron writes them.
-pub(super) const ALIASES: [&str; 7] = [
+pub(crate) const ALIASES: [&str; 7] = [
     "yearly", "annually", "monthly", "weekly", "daily", "midnight", "hourly",
 ];
 
@@ -32,10 +32,10 @@ struct Field {
     names: &'static [&'static str],
 }
 
-const MONTHS: [&str; 12] = [
+pub(crate) const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
-const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+pub(crate) const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
 const fn field(name: &'static str, min: u16, max: u16, names: &'static [&'static str]) -> Field {
     // 7 is Sunday once more.

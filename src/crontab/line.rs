@@ -2,6 +2,7 @@
 //!
 //! Callers: `crontab`. Pure.
 
+use super::Flavour;
 use super::fields::{ALIASES, looks_like_field};
 
 /// What a line is.
@@ -139,26 +140,45 @@ fn begins_like_setting(text: &str) -> bool {
 }
 
 /// Splits at the first bare `%`: the command, and the input with later `%` as line ends. `\%` is a percent sign.
-pub(super) fn percent(text: &str) -> (String, Option<String>) {
+pub(super) fn percent(text: &str, flavour: Flavour) -> (String, Option<String>) {
     let mut command = String::new();
-    let mut stdin: Option<String> = None;
-    let mut letters = text.chars().peekable();
+    let mut stdin = None;
+    let mut letters = text.chars();
     while let Some(c) = letters.next() {
-        let escaped = c == '\\' && letters.peek() == Some(&'%');
-        if escaped {
-            letters.next();
+        match c {
+            '%' => {
+                stdin = Some(input(letters.as_str()));
+                break;
+            }
+            '\\' => match letters.next() {
+                Some('%') => command.push('%'),
+                // Debian's cron makes one of two before the shell sees them.
+                Some('\\') if flavour == Flavour::Debian => command.push('\\'),
+                next => command.extend(std::iter::once(c).chain(next)),
+            },
+            _ => command.push(c),
         }
-        match &mut stdin {
-            _ if escaped => stdin.as_mut().unwrap_or(&mut command).push('%'),
-            None if c == '%' => stdin = Some(String::new()),
-            Some(input) => input.push(if c == '%' { '\n' } else { c }),
-            None => command.push(c),
-        }
-    }
-    if let Some(input) = stdin.as_mut().filter(|i| !i.ends_with('\n')) {
-        input.push('\n');
     }
     (command.trim_end_matches(BLANKS).to_owned(), stdin)
+}
+
+fn input(text: &str) -> String {
+    let pieces: Vec<_> = text
+        .split("\\%")
+        .map(|piece| piece.replace('%', "\n"))
+        .collect();
+    let mut input = pieces.join("%");
+    if !input.is_empty() && !input.ends_with('\n') {
+        input.push('\n');
+    }
+    input
+}
+
+/// Debian's cron trims a value once more when its quotes are gone: blanks at the end, then a second pair of quotes.
+pub(super) fn as_debian(value: &str) -> &str {
+    let value = value.trim_end_matches(BLANKS);
+    let within = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    within('"').or(within('\'')).unwrap_or(value)
 }
 
 /// Whether a quote is open at the end of a command: cut there, a shell cannot run it.

@@ -16,6 +16,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use punctual_base::time::Millis;
+use punctual_client::worker::process::USER_LABEL;
+use punctual_wire::Span;
+
 mod fields;
 mod foreign;
 mod line;
@@ -23,6 +27,8 @@ mod origin;
 mod plan;
 mod user;
 
+pub(crate) use fields::{ALIASES, MONTHS, WEEKDAYS};
+pub(crate) use origin::schedule_id;
 pub use origin::{Known, name};
 pub use plan::plan;
 
@@ -127,6 +133,8 @@ pub struct Job {
     pub command: String,
     /// What cron would feed the command (after `%`).
     pub stdin: Option<String>,
+    /// cronie's `-n`.
+    pub mail_only_on_failure: bool,
     /// Settings in force.
     pub env: BTreeMap<String, String>,
     /// What a person should know about this line.
@@ -146,6 +154,32 @@ pub struct Refusal {
 
 /// Longest description that a schedule may have, in bytes.
 const DESCRIPTION_MAX: usize = 1_000;
+/// Longest piece of a line shown with a refusal.
+const SHOWN_MAX: usize = 80;
+
+impl Refusal {
+    pub(crate) fn new(line: usize, text: &str, reason: String) -> Self {
+        Self {
+            line,
+            text: shorten(text.trim(), SHOWN_MAX),
+            reason,
+        }
+    }
+}
+
+impl Plan {
+    /// Says whose the jobs are that name no user; `None`: nobody knows.
+    pub fn belongs_to(&mut self, owner: Option<&str>) {
+        for job in self.jobs.iter_mut().filter(|job| job.user.is_none()) {
+            job.user = owner.map(str::to_owned);
+        }
+        if self.jobs.iter().any(|job| job.user.is_none()) {
+            let note = "names no user, so a worker runs the commands as itself, and the packaged one refuses them; --user says whose \
+                        they are";
+            self.notes.push(note.into());
+        }
+    }
+}
 
 impl Job {
     /// What the execution carries: `{"shell", "env", "stdin"?, "user"?}`. The worker runs
@@ -161,12 +195,15 @@ impl Job {
         if let Some(user) = &self.user {
             payload.insert("user".into(), json!(user));
         }
+        if self.mail_only_on_failure {
+            payload.insert("mail_only_on_failure".into(), json!(true));
+        }
         Value::Object(payload)
     }
 
-    /// The schedule as the API takes it. As cron would: one attempt, nothing caught up, runs may overlap.
+    /// The schedule as the API takes it. As cron would: one attempt, nothing caught up or piled up, runs may overlap.
     #[must_use]
-    pub fn schedule(&self, queue: &str, origin: &str) -> Value {
+    pub fn schedule(&self, queue: &str, origin: &str, wait_for_worker: Millis) -> Value {
         let (label, value) = SOURCE_LABEL;
         let mut rule = json!({"cron": self.cron, "time_zone": self.time_zone});
         if let (Some(rule), 1..) = (rule.as_object_mut(), self.random_delay) {
@@ -179,6 +216,8 @@ impl Job {
             "queue": queue,
             "payload": self.payload(),
             "labels": {label: value, ORIGIN_LABEL: origin},
+            "requires": self.user.as_ref().map(|user| json!({USER_LABEL: user})),
+            "timeouts": {"start": Span(wait_for_worker)},
             "rule": rule,
             "misfire": {"policy": "skip"},
             "overlap": {"policy": "allow"},

@@ -22,6 +22,8 @@ pub struct Known {
     pub queue: String,
     /// Its expression.
     pub cron: String,
+    /// The reason of its pause, while it is paused.
+    pub paused_for: Option<String>,
     /// Its payload, as [`Job::payload`] wrote it.
     pub payload: Value,
 }
@@ -46,11 +48,11 @@ impl Job {
     }
 }
 
-/// Gives the jobs of an origin their names, and returns what none of them is any more.
+/// Gives the jobs of an origin their names.
 ///
 /// A job keeps the schedule with its work and its expression; else the one with its work, if there is no other candidate on
 /// either side. All others get names of their own.
-pub fn name<'k>(jobs: &mut [&mut Job], origin: &str, known: &'k [Known]) -> Vec<&'k Known> {
+pub fn name(jobs: &mut [&mut Job], origin: &str, known: &[Known]) {
     let mut left: Vec<&Known> = known.iter().collect();
     let mut named = vec![false; jobs.len()];
     for (job, named) in jobs.iter_mut().zip(&mut named) {
@@ -81,21 +83,20 @@ pub fn name<'k>(jobs: &mut [&mut Job], origin: &str, known: &'k [Known]) -> Vec<
         job.schedule_id = fresh(job, origin, &taken);
         taken.insert(job.schedule_id.clone());
     }
-    left
 }
 
 /// The program's name and a hash of the work and its origin; a number where that is taken.
 fn fresh(job: &Job, origin: &str, taken: &BTreeSet<String>) -> String {
     let (user, command, stdin) = job.work();
-    let whole = [
-        origin,
-        user.unwrap_or_default(),
-        command,
-        stdin.unwrap_or_default(),
-    ]
-    .join("\0");
-    let hash = xxh3_64(whole.as_bytes()) >> 24;
-    let id = format!("{}-{hash:010x}", slug(command));
+    let id = schedule_id(
+        program(command),
+        &[
+            origin,
+            user.unwrap_or_default(),
+            command,
+            stdin.unwrap_or_default(),
+        ],
+    );
     let mut numbered = id.clone();
     let mut n = 1;
     while taken.contains(&numbered) {
@@ -105,17 +106,21 @@ fn fresh(job: &Job, origin: &str, taken: &BTreeSet<String>) -> String {
     numbered
 }
 
-/// The readable half of an id: the program's name, in `a-z0-9` and hyphens. Never an argument, which may be a secret.
-fn slug(command: &str) -> String {
+/// Never an argument, which may be a secret.
+fn program(command: &str) -> &str {
     let command = match command.strip_prefix("cd ").and_then(|c| c.split_once("&&")) {
         Some((_, after)) => after,
         None => command,
     };
     let mut words = command.split_ascii_whitespace();
     let program = words.find(|w| !w.contains('=')).unwrap_or_default();
-    let program = program.rsplit('/').next().unwrap_or(program);
+    program.rsplit('/').next().unwrap_or(program)
+}
+
+/// A readable name in `a-z0-9` and hyphens, and a hash of all that makes the job this one.
+pub(crate) fn schedule_id(name: &str, identity: &[&str]) -> String {
     let mut out = String::new();
-    for c in program.chars().take(SLUG_MAX) {
+    for c in name.chars().take(SLUG_MAX) {
         if c.is_ascii_alphanumeric() {
             out.push(c.to_ascii_lowercase());
         } else if !out.is_empty() && !out.ends_with('-') {
@@ -123,9 +128,6 @@ fn slug(command: &str) -> String {
         }
     }
     let out = out.trim_end_matches('-');
-    if out.is_empty() {
-        "cron".into()
-    } else {
-        out.into()
-    }
+    let hash = xxh3_64(identity.join("\0").as_bytes()) >> 24;
+    format!("{}-{hash:010x}", if out.is_empty() { "cron" } else { out })
 }

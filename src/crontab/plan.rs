@@ -4,14 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use super::line::{BLANKS, Line, Setting, ends_in_quotes, percent, read, split_word};
+use super::line::{BLANKS, Line, Setting, as_debian, ends_in_quotes, percent, read, split_word};
 use super::user::{Place, begins_with_user, column, is_user, place};
-use super::{
-    Check, Dialect, Flavour, Job, Options, Plan, Refusal, UserColumn, fields, foreign, shorten,
-};
+use super::{Check, Dialect, Flavour, Job, Options, Plan, Refusal, UserColumn, fields, foreign};
 
-/// Longest piece of a line shown with a refusal.
-const SHOWN_MAX: usize = 80;
 /// What cronie looks for programs in; the worker has Debian's shorter one.
 const PATH_OF_CRONIE: &str = "/usr/bin:/bin:/usr/sbin:/sbin";
 /// Longest delay that cronie takes, in minutes.
@@ -169,11 +165,7 @@ impl<'a> Reader<'a> {
     }
 
     fn refuse(&mut self, line: usize, text: &str, reason: String) {
-        self.plan.refusals.push(Refusal {
-            line,
-            text: shorten(text.trim(), SHOWN_MAX),
-            reason,
-        });
+        self.plan.refusals.push(Refusal::new(line, text, reason));
     }
 
     fn setting(&mut self, setting: Setting<'_>) -> Result<(), String> {
@@ -188,10 +180,11 @@ impl<'a> Reader<'a> {
                 "Debian's cron refuses a setting without a value; write {name}=\"\""
             ));
         }
+        let value = if is_debian { as_debian(value) } else { value };
         self.env.insert(name.to_owned(), value.to_owned());
         match name {
             "MAILTO" | "MAILFROM" => self.note(
-                "MAILTO sends nothing here: the end of a command's output is kept with the attempt",
+                "MAILTO sends nothing unless the worker has --mail-with; the end of a command's output is kept with the attempt",
             ),
             "SHELL" if !value.starts_with('/') || value.contains(BLANKS) => self.note(
                 "SHELL= is no path of a program alone, so that cron can start none of the commands below it",
@@ -258,9 +251,9 @@ impl<'a> Reader<'a> {
         }
         let mut notes = time.notes;
         let (user, rest) = self.user(rest, &mut notes)?;
-        let rest = self.flags(rest, &mut notes)?;
+        let (mail_only_on_failure, rest) = self.flags(rest, &mut notes)?;
         let (command, stdin) = match self.options.dialect {
-            Dialect::Unix => percent(rest),
+            Dialect::Unix => percent(rest, self.plan.flavour),
             // To other programs % is a letter like others.
             _ => (rest.trim_end().to_owned(), None),
         };
@@ -290,6 +283,7 @@ impl<'a> Reader<'a> {
             user,
             command,
             stdin,
+            mail_only_on_failure,
             env,
             notes,
         };
@@ -333,17 +327,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Takes off the options that some crons read in front of a command.
-    fn flags<'t>(&self, rest: &'t str, notes: &mut Vec<String>) -> Result<&'t str, String> {
+    /// Takes off the options that some crons read in front of a command, and says whether `-n` was there.
+    fn flags<'t>(&self, rest: &'t str, notes: &mut Vec<String>) -> Result<(bool, &'t str), String> {
         let (word, command) = split_word(rest);
         if !word.starts_with('-') {
-            return Ok(rest);
+            return Ok((false, rest));
         }
         if word == "-n" && self.plan.flavour == Flavour::Cronie {
             notes.push(
-                "-n (mail only when the command fails) was removed: nothing is mailed here".into(),
+                "-n (mail only when the command fails) counts when the worker has --mail-with"
+                    .into(),
             );
-            return Ok(command);
+            return Ok((true, command));
         }
         let single = word.contains('s');
         Err(format!(
@@ -363,10 +358,6 @@ impl<'a> Reader<'a> {
 }
 
 fn note_command(job: &mut Job) {
-    if let Some(user) = &job.user {
-        job.notes
-            .push(format!("runs only on a worker that runs as {user}"));
-    }
     if job.command.ends_with('\\') {
         job.notes
             .push("ends with a backslash: a crontab has no continuation lines".into());

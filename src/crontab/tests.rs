@@ -59,7 +59,7 @@ fn settings_count_for_the_lines_below_them() {
     assert!(plan.jobs[0].env.is_empty());
     let b = &plan.jobs[1].env;
     assert_eq!(b["PATH"], "/bin:/usr/bin");
-    assert_eq!(b["NAME"], " two words ");
+    assert_eq!(b["NAME"], " two words");
     assert_eq!(b["Q N"], "x");
     assert_eq!(b["EMPTY"], "");
     assert_eq!(plan.jobs[2].env["PATH"], "/opt");
@@ -94,9 +94,16 @@ fn percent_begins_the_input_and_later_ones_end_its_lines() {
         Some("Dear Joe,\n\nWhere are your % kids?\n")
     );
     let plan = read("0 1 * * * date +\\%F >> log \\\\x\n");
-    assert_eq!(only(&plan).command, "date +%F >> log \\\\x");
+    assert_eq!(only(&plan).command, "date +%F >> log \\x");
     assert_eq!(only(&plan).stdin, None);
-    assert_eq!(only(&read("0 1 * * * cat%\n")).stdin.as_deref(), Some("\n"));
+    assert_eq!(only(&read("0 1 * * * cat%\n")).stdin.as_deref(), Some(""));
+    let of_cronie = read("CRON_TZ=UTC\nA='b '\n0 1 * * * -n echo \\\\%in\n");
+    let payload = only(&of_cronie).payload();
+    assert_eq!(
+        [&payload["shell"], &payload["stdin"], &payload["env"]["A"]],
+        ["echo \\\\", "in\n", "b "]
+    );
+    assert_eq!(payload["mail_only_on_failure"], true);
 }
 
 #[test]
@@ -203,7 +210,8 @@ fn bytes_that_are_no_text_are_refused_with_their_line() {
 fn a_schedule_runs_once_late_never_and_may_overlap_as_under_cron() {
     let plan = read("SHELL=/bin/bash\n30 2 * * 1 backup | gzip%in\n");
     let job = only(&plan);
-    let schedule = job.schedule("night", "web1:/etc/crontab");
+    let schedule = job.schedule("night", "web1:/etc/crontab", Millis::minutes(1));
+    assert_eq!(schedule["timeouts"]["start"], "1m");
     assert_eq!(
         schedule["rule"],
         json!({"cron": "30 2 * * 1", "time_zone": "Europe/Berlin"})

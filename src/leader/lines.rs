@@ -71,10 +71,13 @@ impl Filter {
         }
     }
 
-    /// Whether the worker may take work of this kind that requires these labels.
+    /// Whether the worker may take work of this kind that requires these labels. It may show several values (`ann,bob`) or all (`*`).
     #[must_use]
     pub fn admits(&self, kind: &Kind, requires: &Labels) -> bool {
-        let has = |(name, value)| self.labels.get(name) == Some(value);
+        let has = |(name, value): (&String, &String)| {
+            let shown = self.labels.get(name);
+            shown.is_some_and(|s| s == value || s == "*" || s.split(',').any(|one| one == value))
+        };
         self.kinds.as_ref().is_none_or(|k| k.contains(kind)) && requires.iter().all(has)
     }
 }

@@ -52,7 +52,7 @@ pub struct Claim {
     /// Kinds that it has handlers for, at most 256; `null`: all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
-    /// Labels that it shows to executions with `requires`; at most 32.
+    /// Labels that it shows to executions with `requires`; at most 32. `ann,bob` shows both values, and `*` every one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
     /// It will confirm the start (by a renewal) within this, 100 ms to 10 s; `null`: not asked for. Otherwise the

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
+use super::{Crontab, What};
 use crate::cli::body::read_bytes;
 use crate::cli::failure::Failure;
 use crate::crontab::Flavour;
@@ -18,7 +19,11 @@ const FILES_MAX: usize = 10_000;
 const DOTTED: &str = "Debian's cron reads only names of letters, digits, _ and - there, cronie reads this one too; say \
                       --flavour debian or --flavour cronie";
 
-/// A crontab as it was found.
+/// Why a timer's file is not all of it.
+const DROP_INS: &str =
+    "it has drop-ins, which may change its times; import what `systemctl cat` prints of it";
+
+/// A file as it was found.
 pub(super) struct Source {
     /// The file, as it is shown.
     pub(super) name: String,
@@ -30,12 +35,12 @@ pub(super) struct Source {
     pub(super) bytes: Vec<u8>,
 }
 
-/// A file of a directory that was not read.
+/// A file that was not read.
 #[derive(Serialize)]
 pub(super) struct Skipped {
     file: String,
     reason: &'static str,
-    /// One cron reads it and the other does not, and nobody said which one runs it.
+    /// It may hold jobs that run today, so it counts as refused.
     pub(super) in_doubt: bool,
 }
 
@@ -55,15 +60,24 @@ pub(super) struct Found {
 }
 
 /// Reads files, the files of directories, and standard input (`-`).
-pub(super) fn read(
-    arguments: &[PathBuf],
-    origin: Option<&str>,
-    flavour: Option<Flavour>,
-) -> Result<Found, Failure> {
+pub(super) fn read(what: &What) -> Result<Found, Failure> {
     let mut found = Found::default();
-    for argument in arguments {
-        let path = place(argument);
-        let origin = origin.map_or_else(|| own_origin(path.as_deref()), str::to_owned);
+    for argument in &what.files().paths {
+        let origin = match (&what.files().origin, place(argument), what) {
+            (Some(origin), ..) => origin.clone(),
+            (None, Some(path), _) => here(&path.to_string_lossy()),
+            (
+                None,
+                None,
+                What::Crontab(Crontab { machine, .. }) | What::Systemd { machine, .. },
+            ) => here(&machine.user.clone().or_else(own_user).unwrap_or("-".into())),
+            // Two clusters would be taken for one.
+            (None, None, _) => {
+                return Err(Failure::usage(
+                    "say which cluster or account standard input comes from: --origin NAME",
+                ));
+            }
+        };
         let longest = limits::LABEL_VALUE_BYTES.longest();
         if origin.len() > longest {
             return Err(Failure::usage(format!(
@@ -74,35 +88,77 @@ pub(super) fn read(
             found.origins.push(origin.clone());
         }
         if argument.is_dir() {
-            directory(argument, &origin, flavour, &mut found)?;
+            directory(argument, &origin, what, &mut found)?;
         } else {
-            let source = source(argument, &origin)?;
-            found.sources.push(source);
+            found.file(argument, &origin, what)?;
         }
         if found.sources.len() > FILES_MAX {
-            return Err(Failure::usage(format!(
-                "more than {FILES_MAX} files: import them in parts"
-            )));
+            return Err(too_many());
         }
     }
     Ok(found)
 }
 
-fn source(path: &Path, origin: &str) -> Result<Source, Failure> {
-    Ok(Source {
-        name: path.display().to_string(),
-        path: place(path).and_then(|p| Some(p.to_str()?.to_owned())),
-        origin: origin.to_owned(),
-        bytes: read_bytes(path)?,
+fn too_many() -> Failure {
+    Failure::usage(format!("more than {FILES_MAX} files: import them in parts"))
+}
+
+impl Found {
+    fn file(&mut self, file: &Path, origin: &str, what: &What) -> Result<(), Failure> {
+        let path = place(file).map(|p| p.to_string_lossy().into_owned());
+        if self.sources.iter().any(|s| s.path == path) {
+            self.skip(file, "it is named twice, and read once", false);
+        } else if matches!(what, What::Systemd { .. }) && path.as_deref().is_some_and(has_drop_ins)
+        {
+            self.skip(file, DROP_INS, true);
+        } else {
+            let (name, origin) = (file.display().to_string(), origin.to_owned());
+            self.sources.push(Source {
+                name,
+                path,
+                origin,
+                bytes: read_bytes(file)?,
+            });
+        }
+        Ok(())
+    }
+
+    fn skip(&mut self, file: &Path, reason: &'static str, in_doubt: bool) {
+        let file = file.display().to_string();
+        self.skipped.push(Skipped {
+            file,
+            reason,
+            in_doubt,
+        });
+    }
+}
+
+/// Beside the file and, when it is one of this machine's units, wherever systemd looks.
+fn has_drop_ins(path: &str) -> bool {
+    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
+    let system = [
+        "/etc/systemd/system",
+        "/run/systemd/system",
+        "/usr/lib/systemd/system",
+        "/lib/systemd/system",
+    ];
+    let mut places = vec![directory];
+    if system.iter().any(|s| path.starts_with(s)) {
+        places.extend(system);
+    }
+    let mut names = vec![format!("{name}.d"), "timer.d".to_owned()];
+    names.extend(
+        name.match_indices(['-', '@'])
+            .filter_map(|(at, _)| Some(format!("{}.timer.d", name.get(..=at)?))),
+    );
+    places.iter().any(|place| {
+        names
+            .iter()
+            .any(|name| Path::new(place).join(name).is_dir())
     })
 }
 
-fn directory(
-    path: &Path,
-    origin: &str,
-    flavour: Option<Flavour>,
-    found: &mut Found,
-) -> Result<(), Failure> {
+fn directory(path: &Path, origin: &str, what: &What, found: &mut Found) -> Result<(), Failure> {
     let failed = |e: std::io::Error| Failure::usage(format!("{}: {e}", path.display()));
     let entries = std::fs::read_dir(path).map_err(failed)?;
     let entries = entries.take(FILES_MAX + 1).collect::<Result<Vec<_>, _>>();
@@ -111,18 +167,35 @@ fn directory(
         .iter()
         .map(std::fs::DirEntry::path)
         .collect();
+    if files.len() > FILES_MAX {
+        return Err(too_many());
+    }
     files.sort();
     let is_system = place(path).is_some_and(|p| p.ends_with("cron.d"));
-    for file in files.iter().filter(|f| f.is_file()) {
+    let mut others = false;
+    for file in &files {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        match why_skipped(&name, is_system, flavour) {
-            Some(reason) => found.skipped.push(Skipped {
-                file: file.display().to_string(),
-                reason,
-                in_doubt: reason == DOTTED && flavour.is_none(),
-            }),
-            None => found.sources.push(source(file, origin)?),
+        let ends = |endings: &[&str]| endings.iter().any(|e| name.ends_with(e));
+        match what {
+            // There are hundreds of other units.
+            What::Systemd { .. } if !ends(&[".timer"]) => others = true,
+            _ if !file.is_file() => found.skip(
+                file,
+                "it is no file; directories within are not read",
+                false,
+            ),
+            What::Crontab(tab) => match why_skipped(&name, is_system, tab.flavour()) {
+                Some(reason) => {
+                    found.skip(file, reason, reason == DOTTED && tab.flavour().is_none())
+                }
+                None => found.file(file, origin, what)?,
+            },
+            _ if ends(&[".timer", ".yaml", ".yml", ".json"]) => found.file(file, origin, what)?,
+            _ => found.skip(file, "its name does not end in .yaml, .yml or .json", false),
         }
+    }
+    if others {
+        found.skip(path, "all in it whose name does not end in .timer", false);
     }
     Ok(())
 }
@@ -155,24 +228,23 @@ fn place(path: &Path) -> Option<PathBuf> {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
     };
+    // A directory that is not there is told when the file is read.
+    let directory = std::fs::canonicalize(directory).unwrap_or_else(|_| directory.into());
+    Some(directory.join(path.file_name()?))
+}
+
+pub(super) fn own_user() -> Option<String> {
     Some(
-        std::fs::canonicalize(directory)
-            .ok()?
-            .join(path.file_name()?),
+        nix::unistd::User::from_uid(nix::unistd::getuid())
+            .ok()??
+            .name,
     )
 }
 
-/// This machine and the file, or the user whose `crontab -l` is read.
-fn own_origin(path: Option<&Path>) -> String {
+/// The origin of a file or a user of this machine.
+fn here(what: &str) -> String {
     let host = nix::sys::utsname::uname()
         .map(|u| u.nodename().to_string_lossy().into_owned())
         .unwrap_or_default();
-    let what = match path {
-        Some(path) => path.display().to_string(),
-        None => nix::unistd::User::from_uid(nix::unistd::getuid())
-            .ok()
-            .flatten()
-            .map_or_else(|| "-".to_owned(), |user| user.name),
-    };
     format!("{host}:{what}")
 }

@@ -1,30 +1,31 @@
-//! `punctual import crontab`: shows what each line becomes; writes with `--apply`.
+//! `punctual import`: shows what each line becomes; writes with `--apply`.
 //!
-//! Callers: `cli`. Reading is `crontab`'s. A dry run asks the server what would change, and does without when there is
-//! none.
+//! Callers: `cli`. Reading is `crontab`'s and `import`'s. A dry run asks the server what would change, and does without
+//! when there is none.
 //! Reading order: here, `files` (what is read), `server` (what exists, what is written), `shown` (what is said).
 
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
-use serde_json::Value;
-
 use super::args::Connection;
-use super::compare::{self, Library};
+use super::compare;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use crate::crontab::{self, Job, Known, Options, Plan};
+use crate::crontab::{self, Job, Known, Plan};
+use crate::import::{self, Context, Entry, Format, Reading};
 use punctual_base::rule::{RuleSpec, When};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_client::{Client, Error};
 
+mod args;
 mod files;
 mod server;
 mod shown;
 
+pub(super) use args::What;
+use args::{Crontab, Files, Machine};
 use files::Source;
 use shown::Shown;
 
@@ -33,114 +34,16 @@ const JOBS_MAX: usize = 10_000;
 /// How long a dry run looks for a server.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What can be imported.
-#[derive(Debug, Subcommand)]
-pub(super) enum What {
-    /// Crontabs: each job line becomes a schedule. Shows what would happen, unless --apply is given.
-    Crontab(Crontab),
-}
-
-/// What `import crontab` is given.
-#[derive(Debug, Args)]
-pub(super) struct Crontab {
-    /// Files, or directories such as /etc/cron.d; `-` is standard input (crontab -l | punctual import crontab -).
-    #[arg(required = true, value_name = "FILE")]
-    files: Vec<PathBuf>,
-    /// Write the schedules.
-    #[arg(long)]
-    apply: bool,
-    /// Where the jobs come from, such as web1:/etc/crontab. Name it when the file is another machine's or user's
-    /// (default: this machine and the file, or this user).
-    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    origin: Option<String>,
-    /// Delete the schedules of earlier imports whose lines the origin no longer has.
-    #[arg(long)]
-    prune: bool,
-    /// Whether a user stands before each command, as in /etc/crontab.
-    #[arg(long, value_enum, default_value_t)]
-    user_column: UserColumn,
-    /// The cron that runs the file now, where Debian's and cronie differ (default: by the lines).
-    #[arg(long, value_enum)]
-    flavour: Option<Flavour>,
-    /// Which time fields the lines have.
-    #[arg(long, value_enum, default_value_t)]
-    dialect: Dialect,
-    /// Zone of the times, unless cronie's CRON_TZ sets another one (default: this machine's).
-    #[arg(long, value_name = "ZONE")]
-    time_zone: Option<String>,
-    /// Queue of the schedules.
-    #[arg(long, default_value = "default")]
-    queue: String,
-    /// Show instead where the jobs fire at other times than in a program that schedules with this library.
-    #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["apply", "prune"])]
-    compare: Option<Library>,
-}
-
-/// `crontab::UserColumn` for clap.
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
-enum UserColumn {
-    /// Decide from the path and the lines.
-    #[default]
-    Auto,
-    /// There is one.
-    Yes,
-    /// There is none.
-    No,
-}
-
-/// `crontab::Flavour` for clap.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Flavour {
-    /// Debian, Ubuntu and what comes from them.
-    Debian,
-    /// Fedora, Red Hat, SUSE, Arch and others.
-    Cronie,
-}
-
-/// `crontab::Dialect` for clap.
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
-enum Dialect {
-    /// Cron's five.
-    #[default]
-    Unix,
-    /// Six, the second in front (ofelia, go-crond, node-cron).
-    Seconds,
-    /// Six, the year behind (supercronic).
-    Years,
-}
-
-impl Crontab {
-    fn flavour(&self) -> Option<crontab::Flavour> {
-        self.flavour.map(|f| match f {
-            Flavour::Debian => crontab::Flavour::Debian,
-            Flavour::Cronie => crontab::Flavour::Cronie,
-        })
-    }
-
-    fn options<'a>(&self, path: Option<&'a str>, time_zone: &'a str) -> Options<'a> {
-        Options {
-            user_column: match self.user_column {
-                UserColumn::Auto => crontab::UserColumn::Auto,
-                UserColumn::Yes => crontab::UserColumn::Yes,
-                UserColumn::No => crontab::UserColumn::No,
-            },
-            flavour: self.flavour(),
-            dialect: match self.dialect {
-                Dialect::Unix => crontab::Dialect::Unix,
-                Dialect::Seconds => crontab::Dialect::Seconds,
-                Dialect::Years => crontab::Dialect::Years,
-            },
-            path,
-            time_zone,
-        }
-    }
-}
+/// What earlier imports left, by origin.
+type Earlier = BTreeMap<String, Vec<Known>>;
 
 /// A file that was read.
 struct File {
     name: String,
     origin: String,
-    plan: Plan,
+    /// Of a crontab.
+    plan: Option<Plan>,
+    reading: Reading,
 }
 
 /// A schedule whose line is gone.
@@ -156,7 +59,7 @@ pub(super) async fn run(
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let What::Crontab(args) = what;
+    let args = what.files();
     let mut connection = connection.clone();
     if !args.apply {
         // A dry run does without a server, so it does not wait long for one.
@@ -164,54 +67,47 @@ pub(super) async fn run(
     }
     let client = connection.client()?;
     let zones = ZoneData::bundled();
-    let found = files::read(&args.files, args.origin.as_deref(), args.flavour())?;
-    let mut files = plan(&args, found.sources, &zones)?;
-    if let Some(Library::RustCron) = args.compare {
-        let [file] = files.as_mut_slice() else {
-            return Err(Failure::usage("--compare takes one file"));
+    let found = files::read(&what)?;
+    if let What::Crontab(tab) = &what
+        && tab.compare.is_some()
+    {
+        return match crontabs(tab, args, found.sources, &Earlier::new(), &zones)?.as_slice() {
+            [
+                File {
+                    plan: Some(plan), ..
+                },
+            ] => compare::crontab(plan, &zones, output),
+            _ => Err(Failure::usage("--compare takes one file")),
         };
-        let origin = file.origin.clone();
-        name(std::slice::from_mut(file), &origin, &[]);
-        return compare::crontab(&file.plan, &zones, output);
     }
-    let mut gone = Vec::new();
-    let mut reached = true;
-    for origin in &found.origins {
-        if !reached {
-            name(&mut files, origin, &[]);
-            continue;
-        }
-        let known = match server::known(origin, &client).await {
-            Ok(known) => known,
-            Err(Error::Unavailable { .. }) if !args.apply => {
-                reached = false;
-                Vec::new()
-            }
-            Err(error) => return Err(error.into()),
-        };
-        stays_in_its_queue(&args, origin, &known)?;
-        gone.extend(name(&mut files, origin, &known));
-    }
-    let schedules = schedules(&files, &args.queue);
-    let outcomes = match reached {
-        true => server::send(&schedules, args.apply, &client).await?,
-        false => Vec::new(),
-    };
-    let refused = outcomes.iter().any(|o| o.outcome.is_none())
-        || files.iter().any(|f| !f.plan.refusals.is_empty())
-        || found.skipped.iter().any(|s| s.in_doubt);
-    // A line with a mistake is still in the file: its schedule stays until the line can be read.
-    if args.prune && !refused {
-        prune(&mut gone, args.apply, &client).await?;
-    }
+    let earlier = earlier(&what, &found.origins, &client).await?;
+    let (reached, earlier) = (earlier.is_some(), earlier.unwrap_or_default());
     let now = match reached {
         true => server::time(&client).await,
         false => now(),
     };
+    let files = read(&what, found.sources, &earlier, &zones, now)?;
+    let entries: Vec<&Entry> = files.iter().flat_map(|f| &f.reading.entries).collect();
+    within_bound(entries.len())?;
+    let outcomes = match reached {
+        true => server::send(&entries, &earlier, args.apply, &client).await?,
+        false => Vec::new(),
+    };
+    let refused = outcomes.iter().any(|o| o.outcome.is_none())
+        || files.iter().any(|f| !f.reading.refusals.is_empty())
+        || found.skipped.iter().any(|s| s.in_doubt);
+    let mut gone = gone(earlier, &entries);
+    // A line with a mistake is still in the file: its schedule stays until the line can be read.
+    if args.prune && !refused {
+        if entries.is_empty() && !gone.is_empty() {
+            means_to_remove_all(&what)?;
+        }
+        prune(&mut gone, args.apply, &client).await?;
+    }
     let parts = (files.as_slice(), found.skipped.as_slice(), gone.as_slice());
     let shown = Shown::new(parts, &outcomes, now, &zones, args.apply);
     if output.is_json() {
-        output.json(&shown.json(&schedules));
+        output.json(&shown.json());
     } else {
         shown.table(output);
     }
@@ -222,62 +118,153 @@ pub(super) async fn run(
     })
 }
 
-fn plan(args: &Crontab, sources: Vec<Source>, zones: &ZoneData) -> Result<Vec<File>, Failure> {
-    let time_zone = match &args.time_zone {
-        Some(zone) => zone.clone(),
-        None => machine_zone()?,
+/// `None`: a dry run has reached no server.
+async fn earlier(
+    what: &What,
+    origins: &[String],
+    client: &Client,
+) -> Result<Option<Earlier>, Failure> {
+    let mut earlier = Earlier::new();
+    for origin in origins {
+        let known = match server::known(origin, what.source(), client).await {
+            Err(Error::Unavailable { .. }) if !what.files().apply => return Ok(None),
+            other => other?,
+        };
+        stays_in_its_queue(what.files(), origin, &known)?;
+        earlier.insert(origin.clone(), known);
+    }
+    Ok(Some(earlier))
+}
+
+fn read(
+    what: &What,
+    sources: Vec<Source>,
+    earlier: &Earlier,
+    zones: &ZoneData,
+    now: Timestamp,
+) -> Result<Vec<File>, Failure> {
+    let (format, time_zone, machine) = match what {
+        What::Crontab(tab) => return crontabs(tab, what.files(), sources, earlier, zones),
+        What::Systemd { machine, .. } => (Format::Systemd, zone_of(machine)?, Some(machine)),
+        What::Kubernetes { time_zone, .. } => (Format::Kubernetes, time_zone.clone(), None),
+        What::Eventbridge(_) => (Format::Eventbridge, "UTC".to_owned(), None),
     };
+    let mut names = BTreeSet::new();
+    let read = |source: Source| {
+        let context = Context {
+            path: source.path.as_deref(),
+            origin: &source.origin,
+            queue: &what.files().queue,
+            time_zone: &time_zone,
+            user: machine.and_then(|m| m.user.as_deref()),
+            wait_for_worker: machine.map_or(Millis::ZERO, |m| m.wait_for_worker.into()),
+            zones,
+            now,
+        };
+        let reading = import::read(format, &source.bytes, context, &mut names);
+        File {
+            name: source.name,
+            origin: source.origin,
+            plan: None,
+            reading,
+        }
+    };
+    Ok(sources.into_iter().map(read).collect())
+}
+
+fn crontabs(
+    tab: &Crontab,
+    args: &Files,
+    sources: Vec<Source>,
+    earlier: &Earlier,
+    zones: &ZoneData,
+) -> Result<Vec<File>, Failure> {
+    let time_zone = zone_of(&tab.machine)?;
     let check = |cron: &str, zone: &str| compile(cron, zone, zones).map(drop);
-    let read = |source: Source| File {
-        plan: crontab::plan(
+    let read = |source: &Source| {
+        let mut plan = crontab::plan(
             &source.bytes,
-            &args.options(source.path.as_deref(), &time_zone),
+            &tab.options(source.path.as_deref(), &time_zone),
             &check,
+        );
+        let own = files::own_user().filter(|_| source.path.is_none() && args.origin.is_none());
+        plan.belongs_to(tab.machine.user.as_deref().or(own.as_deref()));
+        plan
+    };
+    let mut plans: Vec<Plan> = sources.iter().map(read).collect();
+    // Before the naming, which compares each job with each.
+    within_bound(plans.iter().map(|p| p.jobs.len()).sum())?;
+    let mut jobs: BTreeMap<&str, Vec<&mut Job>> = BTreeMap::new();
+    for (source, plan) in sources.iter().zip(&mut plans) {
+        jobs.entry(&source.origin)
+            .or_default()
+            .extend(&mut plan.jobs);
+    }
+    for (origin, mut jobs) in jobs {
+        crontab::name(
+            &mut jobs,
+            origin,
+            earlier.get(origin).map_or(&[], Vec::as_slice),
+        );
+    }
+    let file = |(source, plan): (Source, Plan)| File {
+        reading: Reading::of_crontab(
+            &plan,
+            &args.queue,
+            &source.origin,
+            tab.machine.wait_for_worker.into(),
         ),
         name: source.name,
         origin: source.origin,
+        plan: Some(plan),
     };
-    let files: Vec<File> = sources.into_iter().map(read).collect();
-    if files.iter().map(|f| f.plan.jobs.len()).sum::<usize>() > JOBS_MAX {
+    Ok(sources.into_iter().zip(plans).map(file).collect())
+}
+
+fn within_bound(jobs: usize) -> Result<(), Failure> {
+    if jobs > JOBS_MAX {
         return Err(Failure::usage(format!(
             "more than {JOBS_MAX} jobs: import the files in parts"
         )));
     }
-    Ok(files)
+    Ok(())
 }
 
-/// Names the jobs of an origin, and returns what it no longer has.
-fn name(files: &mut [File], origin: &str, known: &[Known]) -> Vec<Gone> {
-    let files = files.iter_mut().filter(|f| f.origin == origin);
-    let mut jobs: Vec<&mut Job> = files.flat_map(|f| &mut f.plan.jobs).collect();
-    let gone = crontab::name(&mut jobs, origin, known).into_iter();
-    gone.map(|known| Gone {
-        origin: origin.to_owned(),
-        known: known.clone(),
-        outcome: "stays",
-    })
-    .collect()
-}
-
-fn schedules(files: &[File], queue: &str) -> Vec<Value> {
-    let jobs = files
-        .iter()
-        .flat_map(|f| f.plan.jobs.iter().map(move |j| (f, j)));
-    jobs.map(|(file, job)| job.schedule(queue, &file.origin))
+fn gone(earlier: Earlier, entries: &[&Entry]) -> Vec<Gone> {
+    let there: BTreeSet<&str> = entries.iter().map(|e| e.id()).collect();
+    let all = earlier.into_iter().flat_map(|(origin, known)| {
+        known.into_iter().map(move |known| Gone {
+            origin: origin.clone(),
+            known,
+            outcome: "stays",
+        })
+    });
+    all.filter(|g| !there.contains(g.known.schedule_id.as_str()))
         .collect()
 }
 
 /// Files of several machines are often imported on one. Their paths are the same, and only the queue tells them apart.
-fn stays_in_its_queue(args: &Crontab, origin: &str, known: &[Known]) -> Result<(), Failure> {
+fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(), Failure> {
     let elsewhere = known.iter().find(|k| k.queue != args.queue);
     match elsewhere {
         Some(known) if args.origin.is_none() => Err(Failure::usage(format!(
-            "{origin} was imported into the queue {:?}, not {:?}; if this is the crontab of another machine or user, \
+            "{origin} was imported into the queue {:?}, not {:?}; if this is the file of another machine or user, \
              name it (--origin web2:/etc/crontab); if its jobs are to move, say --origin {origin:?}",
             known.queue, args.queue
         ))),
         _ => Ok(()),
     }
+}
+
+/// An export that has failed looks like an origin without jobs.
+fn means_to_remove_all(what: &What) -> Result<(), Failure> {
+    let names = |name: &str| what.files().paths.iter().any(|p| p.as_os_str() == name);
+    if names("/dev/null") || (matches!(what, What::Crontab(_)) && !names("-")) {
+        return Ok(());
+    }
+    Err(Failure::usage(
+        "there is no job in it, as after an export that failed; to remove all of an origin, import /dev/null with --origin and --prune",
+    ))
 }
 
 async fn prune(gone: &mut [Gone], apply: bool, client: &Client) -> Result<(), Failure> {
@@ -309,10 +296,10 @@ pub(super) fn now() -> Timestamp {
     Timestamp::from_millis(i64::try_from(ms).unwrap_or(0))
 }
 
-/// IANA name of this machine's zone.
-fn machine_zone() -> Result<String, Failure> {
+/// The zone that was named, else this machine's.
+fn zone_of(machine: &Machine) -> Result<String, Failure> {
     let zone = jiff::tz::TimeZone::system();
-    match zone.iana_name() {
+    match machine.time_zone.as_deref().or(zone.iana_name()) {
         Some(name) => Ok(name.to_owned()),
         None => Err(Failure::usage(
             "this machine's time zone has no IANA name; say --time-zone Europe/Berlin, or UTC",

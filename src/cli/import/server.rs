@@ -2,21 +2,29 @@
 //!
 //! Callers: `cli::import`.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::cli::failure::Failure;
-use crate::cli::import::now;
+use crate::cli::import::{Earlier, now};
 use crate::crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
+use crate::import::Entry;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_client::{Client, Error, ListFilter};
-use punctual_wire::ScheduleResult;
+use punctual_client::{Client, Error, ListFilter, PutCondition};
+use punctual_wire::{PauseSchedule, ResumeSchedule, ScheduleResult};
 
 /// Schedules in one call.
 const BATCH_MAX: usize = 1_000;
+/// The reason of a pause that an import made, and so may end.
+const SUSPENDED: &str = "suspended in the file that it was imported from";
 
 /// The schedules that earlier imports of an origin left.
-pub(super) async fn known(origin: &str, client: &Client) -> Result<Vec<Known>, Error> {
-    let (label, value) = SOURCE_LABEL;
+pub(super) async fn known(
+    origin: &str,
+    source: &str,
+    client: &Client,
+) -> Result<Vec<Known>, Error> {
     let mut known = Vec::new();
     let mut filter = ListFilter {
         label: Some(format!("{ORIGIN_LABEL}={origin}")),
@@ -26,14 +34,18 @@ pub(super) async fn known(origin: &str, client: &Client) -> Result<Vec<Known>, E
     loop {
         let page = client.list_schedules(&filter).await?.value;
         for schedule in page.items {
-            let source = schedule.labels.as_ref().and_then(|l| l.get(label));
-            if source.is_none_or(|s| s != value) {
+            let label = schedule.labels.as_ref().and_then(|l| l.get(SOURCE_LABEL.0));
+            if label.is_none_or(|s| s != source) {
                 continue;
             }
             known.push(Known {
                 schedule_id: schedule.schedule_id.unwrap_or_default(),
                 queue: schedule.queue.unwrap_or_default(),
-                cron: schedule.rule.cron.unwrap_or_default(),
+                cron: schedule.rule.in_short(),
+                paused_for: schedule
+                    .status
+                    .and_then(|s| s.paused)
+                    .map(|p| p.reason.unwrap_or_default()),
                 payload: schedule
                     .payload
                     .and_then(|p| p.parse().ok())
@@ -49,16 +61,64 @@ pub(super) async fn known(origin: &str, client: &Client) -> Result<Vec<Known>, E
 
 /// Writes the schedules, or asks what writing them would do.
 pub(super) async fn send(
-    schedules: &[Value],
+    entries: &[&Entry],
+    earlier: &Earlier,
     apply: bool,
     client: &Client,
 ) -> Result<Vec<ScheduleResult>, Failure> {
+    let known: BTreeMap<&str, &Known> = earlier
+        .values()
+        .flatten()
+        .map(|k| (k.schedule_id.as_str(), k))
+        .collect();
+    let paused_for = |entry: &Entry| known.get(entry.id()).and_then(|k| k.paused_for.as_deref());
+    let pauses = |entry: &Entry| entry.paused && paused_for(entry).is_none();
+    for entry in entries.iter().filter(|e| apply && pauses(e)) {
+        pause(entry, known.contains_key(entry.id()), client).await?;
+    }
     let mut outcomes = Vec::new();
-    for batch in schedules.chunks(BATCH_MAX) {
-        let mut answer = client.put_schedules(batch, !apply).await?;
-        outcomes.append(&mut answer.value.items);
+    for batch in entries.chunks(BATCH_MAX) {
+        let schedules: Vec<Value> = batch.iter().map(|e| e.schedule.clone()).collect();
+        outcomes.append(&mut client.put_schedules(&schedules, !apply).await?.value.items);
+    }
+    for (entry, result) in entries
+        .iter()
+        .zip(&mut outcomes)
+        .filter(|(_, r)| r.outcome.is_some())
+    {
+        if pauses(entry) {
+            result.outcome = Some(
+                if known.contains_key(entry.id()) {
+                    "paused"
+                } else {
+                    "created"
+                }
+                .into(),
+            );
+        } else if !entry.paused && paused_for(entry) == Some(SUSPENDED) {
+            client
+                .resume_schedule(entry.id(), &ResumeSchedule::default(), !apply)
+                .await?;
+            result.outcome = Some("resumed".into());
+        }
     }
     Ok(outcomes)
+}
+
+/// No call creates a schedule paused, so a new one gets its rule after its pause: it must not fire between two calls.
+async fn pause(entry: &Entry, exists: bool, client: &Client) -> Result<(), Error> {
+    if !exists {
+        let mut idle = entry.schedule.clone();
+        idle["rule"] = json!({"at": "2199-01-01T00:00:00Z"});
+        client
+            .put_schedule(entry.id(), &idle, &PutCondition::default(), false)
+            .await?;
+    }
+    let pause = PauseSchedule {
+        reason: Some(SUSPENDED.into()),
+        until: None,
+    };
+    client.pause_schedule(entry.id(), &pause).await.map(drop)
 }
 
 /// Deletes a schedule that its origin has no more; one that is gone already is no mistake.

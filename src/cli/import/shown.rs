@@ -5,13 +5,14 @@
 use serde_json::{Value, json};
 
 use super::files::Skipped;
-use super::{File, Gone, compile};
+use super::{File, Gone};
 use crate::cli::occurrence::shown;
 use crate::cli::output::Output;
-use crate::crontab::{Flavour, Job, Plan};
+use crate::crontab::{Flavour, Plan};
+use crate::import::{Entry, Fate, Reading};
 use punctual_base::time::Timestamp;
 use punctual_calendar::{Warning, ZoneData};
-use punctual_wire::{Instant, ScheduleResult};
+use punctual_wire::{Instant, Rule, ScheduleResult};
 
 /// Times shown of each job.
 const TIMES_SHOWN: usize = 3;
@@ -27,7 +28,7 @@ const MISTAKES: [&str; 5] = [
 /// A job with all that is known of it.
 struct Row<'a> {
     file: &'a str,
-    job: &'a Job,
+    job: &'a Entry,
     /// What the server did, or would do; `None` when none was reached.
     outcome: Option<&'a ScheduleResult>,
     next: Vec<Instant>,
@@ -54,7 +55,7 @@ impl<'a> Shown<'a> {
     ) -> Self {
         let jobs = files
             .iter()
-            .flat_map(|f| f.plan.jobs.iter().map(move |j| (f, j)));
+            .flat_map(|f| f.reading.entries.iter().map(move |j| (f, j)));
         let rows = jobs.enumerate().map(|(i, (file, job))| {
             let (next, warnings) = times(job, now, zones);
             Row {
@@ -74,14 +75,26 @@ impl<'a> Shown<'a> {
         }
     }
 
-    fn sum(&self, of: impl Fn(&Plan) -> usize) -> usize {
-        self.files.iter().map(|f| of(&f.plan)).sum()
+    fn sum(&self, of: impl Fn(&Reading) -> usize) -> usize {
+        self.files.iter().map(|f| of(&f.reading)).sum()
+    }
+
+    /// Lines that are taken, refused and without a job. A line whose schedule the server refuses is refused.
+    fn account(&self) -> [usize; 3] {
+        let refused = self
+            .rows
+            .iter()
+            .filter(|r| r.outcome.is_some_and(|o| o.outcome.is_none()));
+        let [taken, here, ignored] =
+            [Fate::Taken, Fate::Refused, Fate::Ignored].map(|fate| self.sum(|r| r.count(fate)));
+        let there = refused.count().min(taken);
+        [taken - there, here + there, ignored]
     }
 
     /// For people.
     pub(super) fn table(&self, output: &Output) {
         let many = self.files.len() > 1;
-        let has_user = self.rows.iter().any(|r| r.job.user.is_some());
+        let has_user = self.rows.iter().any(|r| r.user().is_some());
         let rows: Vec<Vec<String>> = self
             .rows
             .iter()
@@ -95,7 +108,7 @@ impl<'a> Shown<'a> {
         if has_user {
             headings.push("USER");
         }
-        headings.push("COMMAND");
+        headings.push("RUNS");
         output.table(&headings, &rows);
         for row in &self.rows {
             row.remarks(many, output);
@@ -107,12 +120,14 @@ impl<'a> Shown<'a> {
             output.line(&skipped.line());
         }
         self.gone(output);
+        let [taken, refused, ignored] = self.account();
+        let lines = self.sum(|r| r.fates.len());
+        let schedules = match self.files.iter().any(|f| f.plan.is_none()) {
+            true => format!(", schedules: {}", self.rows.len()),
+            false => String::new(),
+        };
         output.line(&format!(
-            "{} taken, {} refused, {} without a job; lines: {}",
-            self.rows.len(),
-            self.sum(|p| p.refusals.len()),
-            self.sum(|p| p.ignored),
-            self.sum(|p| p.lines),
+            "{taken} taken, {refused} refused, {ignored} without a job; lines: {lines}{schedules}"
         ));
         if !self.apply {
             let unasked = self.rows.iter().any(|r| r.outcome.is_none());
@@ -139,25 +154,31 @@ impl<'a> Shown<'a> {
     }
 
     /// For programs.
-    pub(super) fn json(&self, schedules: &[Value]) -> Value {
-        let jobs = self.rows.iter().zip(schedules);
+    pub(super) fn json(&self) -> Value {
+        let [taken, refused, ignored] = self.account();
         let refusals = self.files.iter().flat_map(|f| {
-            let of_file = f.plan.refusals.iter();
+            let of_file = f.reading.refusals.iter();
             of_file.map(
                 |r| json!({"file": f.name, "line": r.line, "text": r.text, "reason": r.reason}),
             )
         });
-        let notes = self.files.iter().flat_map(|f| &f.plan.notes);
-        let columns: Vec<_> = self.files.iter().map(|f| f.plan.user_column).collect();
+        let notes = self.files.iter().flat_map(|f| &f.reading.notes);
+        let columns: Vec<_> = self
+            .files
+            .iter()
+            .map(|f| f.plan.as_ref()?.user_column)
+            .collect();
         let agree = columns.windows(2).all(|w| matches!(w, [a, b] if a == b));
         json!({
             "applied": self.apply,
             "files": self.files.iter().map(file_json).collect::<Vec<_>>(),
             "skipped": self.skipped,
             "user_column": columns.first().copied().flatten().filter(|_| agree),
-            "lines": self.sum(|p| p.lines),
-            "ignored": self.sum(|p| p.ignored),
-            "jobs": jobs.map(|(row, schedule)| row.json(schedule)).collect::<Vec<_>>(),
+            "lines": self.sum(|r| r.fates.len()),
+            "taken": taken,
+            "refused": refused,
+            "ignored": ignored,
+            "jobs": self.rows.iter().map(Row::json).collect::<Vec<_>>(),
             "refusals": refusals.collect::<Vec<_>>(),
             "gone": self.gone.iter().map(|g| json!({
                 "schedule_id": g.known.schedule_id,
@@ -171,8 +192,8 @@ impl<'a> Shown<'a> {
 }
 
 /// The next times of a job, and what may be wrong with its rule.
-fn times(job: &Job, now: Timestamp, zones: &ZoneData) -> (Vec<Instant>, Vec<Warning>) {
-    let Ok(rule) = compile(&job.cron, &job.time_zone, zones) else {
+fn times(job: &Entry, now: Timestamp, zones: &ZoneData) -> (Vec<Instant>, Vec<Warning>) {
+    let Ok(rule) = job.compile(zones, now) else {
         return Default::default();
     };
     let mut next = Vec::new();
@@ -193,6 +214,10 @@ impl Row<'_> {
         place(self.file, self.job.line, many)
     }
 
+    fn user(&self) -> Option<&str> {
+        self.job.schedule["payload"]["user"].as_str()
+    }
+
     fn cells(&self, many: bool, has_user: bool) -> Vec<String> {
         let job = self.job;
         let next: Vec<_> = self.next.iter().map(|at| shown(Some(*at))).collect();
@@ -200,21 +225,26 @@ impl Row<'_> {
             Some(result) => result.outcome.as_deref().unwrap_or("refused"),
             None => "-",
         };
+        let rule: Rule = serde_json::from_value(job.schedule["rule"].clone()).unwrap_or_default();
         let mut cells = vec![
             job.line.to_string(),
             outcome.to_owned(),
-            job.schedule_id.clone(),
-            job.cron.clone(),
-            job.time_zone.clone(),
-            next.join(" "),
+            job.id().to_owned(),
+            rule.in_short(),
+            rule.time_zone.unwrap_or_default(),
+            if job.paused {
+                "paused".into()
+            } else {
+                next.join(" ")
+            },
         ];
         if many {
             cells.insert(0, self.file.to_owned());
         }
         if has_user {
-            cells.push(job.user.clone().unwrap_or_default());
+            cells.push(self.user().unwrap_or_default().to_owned());
         }
-        cells.push(job.command.chars().take(60).collect());
+        cells.push(job.runs.chars().take(60).collect());
         cells
     }
 
@@ -237,7 +267,7 @@ impl Row<'_> {
         }
     }
 
-    fn json(&self, schedule: &Value) -> Value {
+    fn json(&self) -> Value {
         let warnings = self.warnings.iter();
         json!({
             "file": self.file,
@@ -250,7 +280,8 @@ impl Row<'_> {
             "warnings": warnings
                 .map(|w| json!({"code": w.code, "detail": w.detail}))
                 .collect::<Vec<_>>(),
-            "schedule": schedule,
+            "paused": self.job.paused,
+            "schedule": self.job.schedule,
         })
     }
 }
@@ -264,12 +295,23 @@ fn place(file: &str, line: usize, many: bool) -> String {
 }
 
 fn file_remarks(file: &File, many: bool, output: &Output) {
-    let plan = &file.plan;
-    for refusal in &plan.refusals {
+    for left in &file.reading.left_out {
+        let place = place(&file.name, left.line, many);
+        output.line(&format!("{place}: left out: {}", left.reason));
+    }
+    for refusal in &file.reading.refusals {
         let place = place(&file.name, refusal.line, many);
         output.line(&format!("{place}: refused: {}", refusal.reason));
         output.line(&format!("    {}", refusal.text));
     }
+    let how = file.plan.as_ref().map(how_read).unwrap_or_default();
+    output.line(&format!("{}: {how}origin {}", file.name, file.origin));
+    for note in &file.reading.notes {
+        output.line(&format!("{}: note: {note}", file.name));
+    }
+}
+
+fn how_read(plan: &Plan) -> String {
     let column = match plan.user_column {
         Some(true) => "with a user column",
         Some(false) => "without a user column",
@@ -279,26 +321,24 @@ fn file_remarks(file: &File, many: bool, output: &Output) {
         Flavour::Debian => "Debian's cron",
         Flavour::Cronie => "cronie",
     };
-    output.line(&format!(
-        "{}: read {column} ({}), as {flavour} does ({}); origin {}",
-        file.name, plan.user_column_reason, plan.flavour_reason, file.origin
-    ));
-    for note in &plan.notes {
-        output.line(&format!("{}: note: {note}", file.name));
-    }
+    format!(
+        "read {column} ({}), as {flavour} does ({}); ",
+        plan.user_column_reason, plan.flavour_reason
+    )
 }
 
 fn file_json(file: &File) -> Value {
-    let plan = &file.plan;
+    let (plan, reading) = (file.plan.as_ref(), &file.reading);
     json!({
         "file": file.name,
         "origin": file.origin,
-        "user_column": plan.user_column,
-        "user_column_reason": plan.user_column_reason,
-        "flavour": plan.flavour,
-        "flavour_reason": plan.flavour_reason,
-        "lines": plan.lines,
-        "ignored": plan.ignored,
-        "notes": plan.notes,
+        "user_column": plan.map(|p| p.user_column),
+        "user_column_reason": plan.map(|p| p.user_column_reason),
+        "flavour": plan.map(|p| p.flavour),
+        "flavour_reason": plan.map(|p| p.flavour_reason),
+        "lines": reading.fates.len(),
+        "ignored": reading.count(Fate::Ignored),
+        "left_out": reading.left_out,
+        "notes": reading.notes,
     })
 }

@@ -54,7 +54,7 @@ fn applying_a_crontab_sends_a_batch_and_shows_what_the_server_did() {
     let (_dir, path) = crontab("0 1 * * * a\n0 2 * * * b\n");
     let answer = r#"{"items":[{"schedule_id":"x","outcome":"created","result":{"status":201}},
         {"schedule_id":"y","outcome":"unchanged","result":{"status":200}}]}"#;
-    let server = serve(&[(200, NONE), (200, answer), (200, NOW)]);
+    let server = serve(&[(200, NONE), (200, NOW), (200, answer)]);
     let words = [
         "import",
         "crontab",
@@ -79,7 +79,7 @@ fn applying_a_crontab_sends_a_batch_and_shows_what_the_server_did() {
         line.contains("label=origin%3D") && line.contains("view=full"),
         "{line}"
     );
-    let (line, body) = server.request(1);
+    let (line, body) = server.request(2);
     assert_eq!(line, "POST /v1/tenants/default/schedules:batch");
     assert_eq!(body["items"][0]["queue"], "cron");
     assert_eq!(body["items"][1]["payload"]["shell"], "b");
@@ -137,24 +137,24 @@ fn what_the_file_no_longer_has_is_named_and_removed_when_wished() {
         "UTC",
     ];
 
-    let server = serve(&[(200, &known), (200, updated), (200, NOW)]);
+    let server = serve(&[(200, &known), (200, NOW), (200, updated)]);
     let (code, out, err) = punctual(&server.url, &[&words[..], &["--apply"]].concat());
     assert_eq!(code, 0, "{out}{err}");
     assert!(
         out.contains("stays: old-1 (0 5 * * *) is no longer in "),
         "{out}"
     );
-    assert_eq!(server.request(1).1["items"][0]["schedule_id"], "backup-1");
+    assert_eq!(server.request(2).1["items"][0]["schedule_id"], "backup-1");
 
-    let server = serve(&[(200, &known), (200, updated), (200, NOW)]);
+    let server = serve(&[(200, &known), (200, NOW), (200, updated)]);
     let (_, out, _) = punctual(&server.url, &[&words[..], &["--prune"]].concat());
     assert!(out.contains("would be removed: old-1"), "{out}");
 
-    let server = serve(&[(200, &known), (200, updated), (200, "{}"), (200, NOW)]);
+    let server = serve(&[(200, &known), (200, NOW), (200, updated), (200, "{}")]);
     let (code, out, _) = punctual(&server.url, &[&words[..], &["--prune", "--apply"]].concat());
     assert!(code == 0 && out.contains("\nremoved: old-1"), "{out}");
     assert_eq!(
-        server.request(2).0,
+        server.request(3).0,
         "DELETE /v1/tenants/default/schedules/old-1"
     );
 }
@@ -164,7 +164,7 @@ fn nothing_is_removed_while_a_line_cannot_be_read() {
     let (_dir, path) = crontab("0 4 * * * backup --all\n0 5x * * * old\n");
     let known = left(&[("old-1", "0 5 * * *", "old")]);
     let created = r#"{"items":[{"schedule_id":"b","outcome":"created","result":{"status":201}}]}"#;
-    let server = serve(&[(200, &known), (200, created), (200, NOW)]);
+    let server = serve(&[(200, &known), (200, NOW), (200, created)]);
     let words = [
         "import",
         "crontab",
@@ -196,7 +196,7 @@ fn an_origin_does_not_move_to_another_queue_unless_it_is_named() {
     assert!(code == 2 && err.contains("--origin"), "{err}");
     let updated =
         r#"{"items":[{"schedule_id":"backup-1","outcome":"updated","result":{"status":200}}]}"#;
-    let server = serve(&[(200, &known), (200, updated), (200, NOW)]);
+    let server = serve(&[(200, &known), (200, NOW), (200, updated)]);
     let (code, out, _) = punctual(
         &server.url,
         &[&words[..], &["--origin", "web2:/etc/crontab"]].concat(),

@@ -168,27 +168,23 @@ fn what_is_no_crontab_is_refused() {
 }
 
 /// The real `crontab` of Debian takes what is taken here as its own. Not every `crontab` has `-n`, and cronie's means something
-/// else, so whoever runs this names the program: `PUNCTUAL_DEBIAN_CRONTAB=/usr/bin/crontab`.
+/// else, so the program is known by its package.
 #[test]
-#[allow(
-    clippy::disallowed_methods,
-    reason = "a test asks which program to compare with"
-)]
 fn debians_cron_takes_the_same_lines() {
-    let Ok(program) = std::env::var("PUNCTUAL_DEBIAN_CRONTAB") else {
-        return println!("skipped: PUNCTUAL_DEBIAN_CRONTAB names no program");
-    };
+    let program = "/usr/bin/crontab";
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tab");
     let takes = |line: &str| {
         std::fs::write(&file, format!("{line}\n")).unwrap();
-        let done = Command::new(&program)
-            .arg("-n")
-            .arg(&file)
-            .output()
-            .unwrap();
+        let done = Command::new(program).arg("-n").arg(&file).output().unwrap();
         done.status.success()
     };
+    let is_debians = std::fs::read_to_string("/var/lib/dpkg/info/cron.list")
+        .is_ok_and(|files| files.contains(program));
+    if !is_debians || !takes("* * * * * true") {
+        return println!("SKIPPED: Debian's crontab with -n is not installed");
+    }
+    assert!(!takes("61 * * * * true"));
     for case in cases().iter().filter(|c| c["dialect"].is_null()) {
         let mut case = case.clone();
         case["flavour"] = json!("debian");

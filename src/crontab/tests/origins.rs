@@ -6,16 +6,17 @@ use super::*;
 fn import(text: &str, origin: &str, known: &[Known]) -> (Vec<String>, Vec<Known>, Vec<String>) {
     let mut plan = read_with(text, UserColumn::No, None);
     let mut jobs: Vec<&mut Job> = plan.jobs.iter_mut().collect();
-    let gone = name(&mut jobs, origin, known);
-    let gone = gone.into_iter().map(|k| k.schedule_id.clone()).collect();
+    name(&mut jobs, origin, known);
     let ids: Vec<_> = plan.jobs.iter().map(|j| j.schedule_id.clone()).collect();
     let mut left: Vec<Known> = known.to_vec();
     left.retain(|k| !ids.contains(&k.schedule_id));
+    let gone = left.iter().map(|k| k.schedule_id.clone()).collect();
     left.extend(plan.jobs.iter().map(|j| Known {
         schedule_id: j.schedule_id.clone(),
         queue: "default".into(),
         cron: j.cron.clone(),
         payload: j.payload(),
+        paused_for: None,
     }));
     (ids, left, gone)
 }

@@ -4,6 +4,7 @@
 //! dropped future kills the group (tokio then collects the child).
 
 use std::fmt;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::Child;
+use tokio::process::{Child, ChildStdout};
 use tokio::task::JoinSet;
 
 use super::command::Command;
@@ -42,6 +43,12 @@ pub enum Ending {
         /// The end of its output.
         output: Output,
     },
+}
+
+impl Ending {
+    pub(super) const fn is_success(&self) -> bool {
+        matches!(self, Self::Exited { code: Some(0), .. })
+    }
 }
 
 impl fmt::Display for Ending {
@@ -139,9 +146,21 @@ fn start(command: &Command, group: &Group) -> Result<Child, String> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|e| format!("{program:?} cannot be started: {e}"))
+        .kill_on_drop(true);
+    let started = if command.joins_output {
+        with_one_pipe(child)
+    } else {
+        child.spawn()
+    };
+    started.map_err(|e| format!("{program:?} cannot be started: {e}"))
+}
+
+fn with_one_pipe(mut command: tokio::process::Command) -> std::io::Result<Child> {
+    let (reader, writer) = std::io::pipe()?;
+    let reader = ChildStdout::from_std(OwnedFd::from(reader).into())?;
+    let mut child = command.stderr(writer.try_clone()?).stdout(writer).spawn()?;
+    child.stdout = Some(reader);
+    Ok(child)
 }
 
 fn attach(

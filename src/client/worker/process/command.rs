@@ -1,6 +1,6 @@
 //! From a lease to a command line, its environment and its input.
 //!
-//! Callers: `worker::process`. Pure but for the user that this process runs as, and its language.
+//! Callers: `worker::process`. Pure but for the users of this machine, and the variables that it sets for all.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use nix::unistd::User;
 
 use serde::{Deserialize, Serialize};
 
-use super::Source;
+use super::{AsCron, Source};
 use punctual_wire::{Instant, Lease};
 
 /// A command in a payload, as `import crontab` writes it. It runs as cron would run it: in the user's home, with cron's few
@@ -23,19 +23,22 @@ pub struct PayloadCommand {
     /// Text for a shell: `$SHELL -c`, by `env`, else `/bin/sh -c`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shell: Option<String>,
-    /// Variables beside cron's own; `HOME`, `SHELL` and `PATH` may be changed, `LOGNAME` and `USER` not.
+    /// Variables beside cron's own; all but `LOGNAME` may be changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     /// Standard input; nothing when left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<String>,
-    /// User that the command was written for. A worker does not change its user: it refuses other ones.
+    /// User that the command was written for. A worker of root becomes that user; others refuse all but their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The output of a command that succeeds is not mailed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mail_only_on_failure: bool,
 }
 
 /// A command, ready to be started.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Command {
     /// Program and arguments, never empty.
     pub argv: Vec<String>,
@@ -47,6 +50,12 @@ pub struct Command {
     pub directory: Option<PathBuf>,
     /// What it reads from standard input; empty: nothing.
     pub stdin: Vec<u8>,
+    /// Standard error goes into the pipe of standard output, which keeps their order.
+    pub joins_output: bool,
+    /// As whom it runs; `None`: as this process.
+    pub other_user: Option<String>,
+    /// As in [`PayloadCommand`].
+    pub mail_only_on_failure: bool,
 }
 
 /// What a lease runs; the error says why it can never run here.
@@ -54,7 +63,7 @@ pub(super) fn for_lease(source: &Source, lease: &Lease) -> Result<Command, Strin
     let mut command = match source {
         Source::Argv(argv) => with_payload(argv.clone(), lease),
         Source::Shell(text) => with_payload(shell("/bin/sh", text), lease),
-        Source::Payload { ignore_user } => from_payload(lease, *ignore_user)?,
+        Source::Payload(cron) => from_payload(lease, cron)?,
     };
     if command.argv.first().is_none_or(String::is_empty) {
         return Err("there is no program to run".into());
@@ -82,28 +91,21 @@ fn with_payload(argv: Vec<String>, lease: &Lease) -> Command {
     stdin.push(b'\n');
     Command {
         argv,
-        env: BTreeMap::new(),
         inherits_env: true,
-        directory: None,
         stdin,
+        ..Command::default()
     }
 }
 
-fn from_payload(lease: &Lease, ignore_user: bool) -> Result<Command, String> {
+fn from_payload(lease: &Lease, cron: &AsCron) -> Result<Command, String> {
     let payload: PayloadCommand = lease.payload.parse().map_err(|e| {
         format!("the payload is not a command: {e}; it holds \"argv\" or \"shell\", and \"env\", \"stdin\", \"user\"")
     })?;
-    let user = User::from_uid(nix::unistd::geteuid()).ok().flatten();
-    if let Some(wanted) = payload.user.filter(|_| !ignore_user) {
-        let own = user.as_ref().map(|u| u.name.clone());
-        if own.as_deref() != Some(wanted.as_str()) {
-            return Err(format!(
-                "the command is for user {wanted:?} and this worker runs as {:?}; start a worker as \
-                 that user, or with --ignore-payload-user",
-                own.unwrap_or_else(|| "unknown".into())
-            ));
-        }
-    }
+    let user = cron.user(payload.user.as_deref())?;
+    let other_user = user
+        .as_ref()
+        .filter(|u| u.uid != nix::unistd::geteuid())
+        .map(|u| u.name.clone());
     let env = as_cron(payload.env, user);
     let argv = match (payload.argv, payload.shell) {
         (Some(argv), None) => argv,
@@ -121,17 +123,14 @@ fn from_payload(lease: &Lease, ignore_user: bool) -> Result<Command, String> {
         inherits_env: false,
         directory: Some(home.unwrap_or_else(|| "/".into())),
         stdin: payload.stdin.unwrap_or_default().into_bytes(),
+        joins_output: true,
+        other_user,
+        mail_only_on_failure: payload.mail_only_on_failure,
     })
 }
 
-/// The environment that cron gives a command: who it runs as, what the crontab sets, and the machine's language.
+/// The environment that cron gives a command: who it runs as, what the crontab sets, and what the machine sets for all.
 fn as_cron(mut env: BTreeMap<String, String>, user: Option<User>) -> BTreeMap<String, String> {
-    let language = |name: &str| name.starts_with("LC_") || name == "LANG" || name == "LANGUAGE";
-    let own = std::env::vars_os()
-        .filter_map(|(n, v)| Some((n.into_string().ok()?, v.into_string().ok()?)));
-    for (name, value) in own.filter(|(name, _)| language(name)) {
-        env.entry(name).or_insert(value);
-    }
     let mut default = |name: &str, value: String| {
         env.entry(name.to_owned()).or_insert(value);
     };
@@ -139,10 +138,42 @@ fn as_cron(mut env: BTreeMap<String, String>, user: Option<User>) -> BTreeMap<St
     default("PATH", "/usr/bin:/bin".into());
     if let Some(user) = user {
         default("HOME", user.dir.to_string_lossy().into_owned());
-        env.insert("LOGNAME".into(), user.name.clone());
-        env.insert("USER".into(), user.name);
+        default("USER", user.name.clone());
+        env.insert("LOGNAME".into(), user.name);
+    }
+    // Cron has them from pam_env.
+    for file in ["/etc/default/locale", "/etc/environment"] {
+        let bytes = std::fs::read(file).unwrap_or_default();
+        for (name, value) in String::from_utf8_lossy(&bytes)
+            .lines()
+            .rev()
+            .filter_map(variable)
+        {
+            env.entry(name.to_owned()).or_insert(value.to_owned());
+        }
+    }
+    let language = |name: &str| name.starts_with("LC_") || name == "LANG" || name == "LANGUAGE";
+    let own = std::env::vars_os()
+        .filter_map(|(n, v)| Some((n.into_string().ok()?, v.into_string().ok()?)));
+    for (name, value) in own.filter(|(name, _)| language(name)) {
+        env.entry(name).or_insert(value);
     }
     env
+}
+
+/// A line of `/etc/environment`.
+pub(super) fn variable(line: &str) -> Option<(&str, &str)> {
+    let line = line.split('#').next()?.trim_start();
+    let (name, value) = line
+        .strip_prefix("export ")
+        .unwrap_or(line)
+        .split_once('=')?;
+    let quotes = ['"', '\''];
+    let value = value
+        .strip_prefix(quotes)
+        .map_or(value, |v| v.strip_suffix(quotes).unwrap_or(v));
+    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    is_name.then_some((name, value))
 }
 
 /// What the child is told about its lease, `PUNCTUAL_…`; a value that does not exist is not set.

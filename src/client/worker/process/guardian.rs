@@ -26,7 +26,7 @@ use tokio::process::{Child, Command};
 use crate::random_id;
 
 /// In the environment of every command: which start of a command it belongs to.
-const MARK: &str = "PUNCTUAL_START";
+pub(super) const MARK: &str = "PUNCTUAL_START";
 
 /// Reads `+ ONE` and `- ONE`, where ONE is a process group or a mark.
 const SCRIPT: &str = r#"# Ends the commands of a worker that was killed.

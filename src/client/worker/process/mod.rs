@@ -30,16 +30,21 @@ use punctual_wire::{Json, WorkerError};
 mod child;
 mod command;
 mod guardian;
+mod mail;
 mod tail;
+mod user;
 
 pub use child::Ending;
 pub use command::{Command, PayloadCommand};
 pub use tail::TAIL_MAX;
+pub use user::{AsCron, USER_LABEL, exec_as};
 
 /// Exit code of "try again later" (`EX_TEMPFAIL`).
 pub const RETRY_LATER: i32 = 75;
 /// Exit code of "this input will never work" (`EX_DATAERR`).
 pub const NOT_RETRYABLE: i32 = 65;
+/// How long a mail program may take.
+const MAIL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is run for a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,10 +54,7 @@ pub enum Source {
     /// This text, by `/bin/sh -c`; the payload goes to its standard input as JSON.
     Shell(String),
     /// What the payload says ([`PayloadCommand`]). Whoever may submit work may run anything as this worker's user.
-    Payload {
-        /// Run commands meant for another user as this one.
-        ignore_user: bool,
-    },
+    Payload(AsCron),
 }
 
 /// Which stream a piece of output came from.
@@ -101,6 +103,41 @@ impl ProcessHandler {
             guardian: Arc::default(),
         }
     }
+
+    async fn child(&self, command: Command, work: &Work, observer: Arc<dyn Observer>) -> Ending {
+        let command = match &self.source {
+            Source::Payload(cron) => cron.switched(command),
+            _ => command,
+        };
+        child::run(&command, work, self.kill_after, &observer, &self.guardian).await
+    }
+
+    async fn child_with_mail(&self, command: Command, work: &Work, mail_with: &[String]) -> Ending {
+        let letter = Arc::new(mail::Letter::new(Arc::clone(&self.observer)));
+        let ending = self.child(command.clone(), work, letter.clone()).await;
+        let reason = match letter.sender(mail_with, &command, &ending) {
+            Ok(None) => return ending,
+            Ok(Some(sender)) => {
+                match tokio::time::timeout(MAIL_TIMEOUT, self.child(sender, work, Arc::new(())))
+                    .await
+                {
+                    Ok(sent) if sent.is_success() => return ending,
+                    Ok(ref sent @ Ending::Exited { ref output, .. }) => {
+                        format!("{sent}: {}", output.last_line())
+                    }
+                    Ok(Ending::NotStarted(reason)) => reason,
+                    Err(_) => format!("the mail program took more than {MAIL_TIMEOUT:?}"),
+                }
+            }
+            Err(reason) => reason,
+        };
+        tracing::warn!(
+            execution = work.lease().execution_id,
+            reason,
+            "the output was not mailed"
+        );
+        ending
+    }
 }
 
 impl Handler for ProcessHandler {
@@ -110,17 +147,15 @@ impl Handler for ProcessHandler {
             Err(reason) => return Outcome::fail_for_good("Payload", reason),
         };
         let began = tokio::time::Instant::now();
-        let ending = child::run(
-            &command,
-            &work,
-            self.kill_after,
-            &self.observer,
-            &self.guardian,
-        )
-        .await;
+        let ending = match &self.source {
+            Source::Payload(cron) if !cron.mail_with.is_empty() => {
+                self.child_with_mail(command, &work, &cron.mail_with).await
+            }
+            _ => self.child(command, &work, Arc::clone(&self.observer)).await,
+        };
         let took = began.elapsed();
         self.observer.ended(&work, &ending, took);
-        let knows_codes = !matches!(self.source, Source::Payload { .. });
+        let knows_codes = !matches!(self.source, Source::Payload(_));
         outcome(&ending, took, knows_codes.then_some(self.retry_later))
     }
 }
@@ -154,11 +189,11 @@ fn outcome(ending: &Ending, took: Duration, retry_later: Option<Duration>) -> Ou
             "output": output.text,
             "output_truncated": output.truncated,
         })),
-        // Nobody asked for this end but the worker: no attempt is spent.
+        // Nobody asked for this end but the worker: no attempt is spent. But cron never starts half a run again.
         Ending::Exited {
             stopped: Some(Stop::Shutdown),
             ..
-        } => Outcome::Release {
+        } if retry_later.is_some() => Outcome::Release {
             delay: Duration::ZERO,
             reason: ending.to_string(),
         },

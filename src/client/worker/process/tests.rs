@@ -253,7 +253,13 @@ async fn assert_gone(group: u32) {
 }
 
 fn payload(text: &str, ignore_user: bool) -> Result<Command, String> {
-    for_lease(&Source::Payload { ignore_user }, &lease(text))
+    for_lease(
+        &Source::Payload(AsCron {
+            ignore_user,
+            ..AsCron::default()
+        }),
+        &lease(text),
+    )
 }
 
 #[test]
@@ -273,7 +279,7 @@ fn a_payload_command_brings_its_shell_environment_and_input() {
 }
 
 async fn run_payload(text: &str) -> Outcome {
-    let handler = ProcessHandler::new(Source::Payload { ignore_user: false });
+    let handler = ProcessHandler::new(Source::Payload(AsCron::default()));
     handler.run(work(text)).await
 }
 
@@ -282,7 +288,7 @@ async fn a_payload_command_finds_what_cron_gives_it() {
     let home = std::env::temp_dir().canonicalize().unwrap();
     let home = home.to_str().unwrap();
     let text = json!({
-        "shell": "pwd; echo $HOME $SHELL $PATH; [ $USER = $(id -un) ] && [ $LOGNAME = $USER ] && echo me; env | grep CARGO; cat",
+        "shell": "pwd; echo $HOME $SHELL $PATH; [ $USER = $(id -un) ] && [ $LOGNAME = $USER ] && echo me; env | grep CARGO_PKG; cat",
         "env": {"HOME": home, "LOGNAME": "nobody"},
         "stdin": "in\n",
     });
@@ -334,4 +340,130 @@ fn the_lease_wins_over_the_payloads_environment() {
         payload(text, true).unwrap().env["PUNCTUAL_FENCING_TOKEN"],
         "4711"
     );
+}
+
+#[tokio::test]
+async fn a_payload_command_that_a_stopping_worker_ended_is_not_started_again() {
+    let work = work(r#"{"shell":"sleep 60"}"#);
+    work.held.stop(Stop::Shutdown);
+    let (failed, _) = error(
+        ProcessHandler::new(Source::Payload(AsCron::default()))
+            .run(work)
+            .await,
+    );
+    assert_eq!(failed.kind.as_deref(), Some("Stopped"));
+}
+
+#[tokio::test]
+async fn output_and_errors_of_a_payload_command_keep_their_order() {
+    let done = run_payload(r#"{"shell":"for i in 1 2 3; do echo e >&2; echo o; done"}"#).await;
+    assert_eq!(details(&done)["output"], "e\no\n".repeat(3));
+}
+
+#[test]
+fn a_worker_with_a_list_of_users_runs_nothing_else() {
+    let cron = AsCron {
+        ignore_user: true,
+        users: vec!["ann".into(), "bob".into()],
+        ..AsCron::default()
+    };
+    assert_eq!(cron.announced().unwrap(), "ann,bob");
+    assert!(cron.user(Some("bob")).is_ok());
+    assert!(cron.user(Some("root")).unwrap_err().contains("--users"));
+    assert!(cron.user(None).unwrap_err().contains("names no user"));
+    assert!(
+        AsCron {
+            ignore_user: false,
+            ..cron
+        }
+        .announced()
+        .is_err()
+    );
+}
+
+#[test]
+fn nothing_of_a_payload_counts_before_the_user_is_changed() {
+    let mut command = payload(
+        r#"{"argv":["id"],"env":{"LD_PRELOAD":"/tmp/x.so","HOME":"/tmp"}}"#,
+        false,
+    )
+    .unwrap();
+    command.other_user = Some("ann".into());
+    let first = AsCron {
+        switch_with: vec!["/switch".into()],
+        ..AsCron::default()
+    }
+    .switched(command);
+    assert_eq!(first.argv, ["/switch", "ann", "id"]);
+    assert!(
+        first
+            .env
+            .keys()
+            .all(|name| name.starts_with("PUNCTUAL_FOR_COMMAND_"))
+    );
+    assert_eq!(first.directory, Some("/".into()));
+}
+
+#[test]
+fn variables_of_the_machine_are_read_as_pam_does() {
+    let lines = [
+        "# A=1",
+        "export B=\"two words\"",
+        " C='3'",
+        "no name=4",
+        "D=",
+    ];
+    let read: Vec<_> = lines.into_iter().filter_map(command::variable).collect();
+    assert_eq!(read, [("B", "two words"), ("C", "3"), ("D", "")]);
+}
+
+/// Arguments and input of a mail program that fails after it has read them, and the outcome of the command.
+async fn mailed(payload: serde_json::Value) -> (String, Outcome) {
+    let file = std::env::temp_dir().join(format!("punctual-mail-{}", crate::random_id()));
+    let program = [
+        "/bin/sh",
+        "-c",
+        "{ echo \"$@\"; cat; } > \"$0\"; exit 1",
+        file.to_str().unwrap(),
+    ];
+    let cron = AsCron {
+        mail_with: program.map(String::from).into(),
+        ..AsCron::default()
+    };
+    let outcome = ProcessHandler::new(Source::Payload(cron))
+        .run(work(&payload.to_string()))
+        .await;
+    let mail = std::fs::read_to_string(&file).unwrap_or_default();
+    let _none_was_sent = std::fs::remove_file(file);
+    (mail, outcome)
+}
+
+#[tokio::test]
+async fn output_is_mailed_by_the_rules_of_cron() {
+    let env =
+        json!({"MAILTO": "a@example.com, b", "MAILFROM": "c", "CONTENT_TYPE": "text/html\nBcc: d"});
+    let (mail, outcome) = mailed(json!({"shell": "echo hi", "env": env})).await;
+    assert!(
+        mail.starts_with("-i -f c a@example.com b\nFrom: c\nTo: a@example.com, b\nSubject: Cron <"),
+        "{mail}"
+    );
+    assert!(
+        mail.contains("> echo hi\n") && mail.ends_with("\n\nhi\n") && !mail.contains("\nBcc"),
+        "{mail}"
+    );
+    assert_eq!(details(&outcome)["output"], "hi\n");
+    for (shell, to, only_on_failure, sent) in [
+        ("exit 1", "a", false, false),
+        ("echo hi", "", false, false),
+        ("echo hi", "-Xlog", false, false),
+        ("echo hi", "a", true, false),
+        ("echo hi; exit 1", "a", true, true),
+    ] {
+        let payload =
+            json!({"shell": shell, "env": {"MAILTO": to}, "mail_only_on_failure": only_on_failure});
+        assert_eq!(!mailed(payload).await.0.is_empty(), sent, "{shell} to {to}");
+    }
+    let (long, _) =
+        mailed(json!({"shell": "head -c 2000000 /dev/zero", "env": {"MAILTO": "a"}})).await;
+    assert!(long.len() < 1_050_000 && long.ends_with("[cut after 1048576 bytes]\n"));
 }

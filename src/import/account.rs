@@ -1,0 +1,185 @@
+//! The account of a file: readers say what becomes of which lines.
+//!
+//! Callers: the readers of `import`. Invariant: a line that says something and of which no reader has spoken is refused, so a
+//! reader's mistake cannot lose it.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use serde_json::json;
+
+use super::{Context, Entry, Fate, Format, LeftOut, Objection, Reading};
+use crate::crontab::{ORIGIN_LABEL, Refusal, SOURCE_LABEL, schedule_id};
+
+/// Numbers of lines, from 1.
+pub(super) type Lines = RangeInclusive<usize>;
+
+/// What a reader makes of one timer, CronJob or schedule.
+#[derive(Default)]
+pub(super) struct Draft {
+    /// The readable half of its schedules' names.
+    pub(super) name: String,
+    /// What tells it from others of that name in the origin, such as a namespace.
+    pub(super) scope: String,
+    /// Without name, queue and labels.
+    pub(super) entries: Vec<Entry>,
+    pub(super) left_out: Vec<LeftOut>,
+    /// One is enough to refuse it; all are told.
+    pub(super) objections: Vec<Objection>,
+}
+
+impl Draft {
+    pub(super) fn leave_out(&mut self, lines: Lines, reason: impl Into<String>) {
+        let (line, last_line) = lines.into_inner();
+        self.left_out.push(LeftOut {
+            line,
+            last_line,
+            reason: reason.into(),
+        });
+    }
+
+    /// Notes an objection and goes on, so that one dry run shows them all.
+    pub(super) fn keep<T>(&mut self, result: Result<T, Objection>) -> Option<T> {
+        result
+            .map_err(|objection| self.objections.push(objection))
+            .ok()
+    }
+}
+
+pub(super) struct Account<'a> {
+    pub(super) context: Context<'a>,
+    format: Format,
+    names: &'a mut BTreeSet<String>,
+    lines: Vec<(&'a str, Option<Fate>)>,
+    reading: Reading,
+}
+
+impl<'a> Account<'a> {
+    pub(super) fn new(
+        format: Format,
+        text: &'a str,
+        context: Context<'a>,
+        names: &'a mut BTreeSet<String>,
+    ) -> Self {
+        let lines = text.lines().map(|line| (line, None)).collect();
+        Self {
+            context,
+            format,
+            names,
+            lines,
+            reading: Reading::default(),
+        }
+    }
+
+    pub(super) fn note(&mut self, text: &str) {
+        if !self.reading.notes.iter().any(|n| n == text) {
+            self.reading.notes.push(text.to_owned());
+        }
+    }
+
+    pub(super) fn mark(&mut self, lines: Lines, fate: Fate) {
+        for number in lines {
+            if let Some((_, known)) = self.lines.get_mut(number.wrapping_sub(1)) {
+                *known = (*known).max(Some(fate));
+            }
+        }
+    }
+
+    pub(super) fn refuse(&mut self, lines: Lines, objection: Objection) {
+        self.mark(lines, Fate::Refused);
+        self.object(objection);
+    }
+
+    pub(super) fn refuse_file(&mut self, objection: Objection) {
+        self.refuse(1..=self.lines.len(), objection);
+    }
+
+    fn object(&mut self, (line, reason): Objection) {
+        // A parser may stumble behind the last line.
+        let line = line.min(self.lines.len()).max(1);
+        let text = self.lines.get(line - 1).map_or("", |(text, _)| text);
+        self.reading.refusals.push(Refusal::new(line, text, reason));
+    }
+
+    /// Takes or refuses what stands in these lines.
+    pub(super) fn settle(&mut self, lines: Lines, mut draft: Draft) {
+        if draft.objections.is_empty() {
+            self.complete(&mut draft);
+        }
+        if !draft.objections.is_empty() {
+            self.mark(lines, Fate::Refused);
+            draft.objections.sort();
+            return draft.objections.into_iter().for_each(|o| self.object(o));
+        }
+        let left: BTreeSet<usize> = draft
+            .left_out
+            .iter()
+            .flat_map(|l| l.line..=l.last_line)
+            .collect();
+        for line in lines {
+            if left.contains(&line) {
+                self.mark(line..=line, Fate::Ignored);
+            } else if !draft.entries.is_empty() {
+                self.mark(line..=line, Fate::Taken);
+            }
+        }
+        for entry in &draft.entries {
+            self.mark(entry.line..=entry.line, Fate::Taken);
+        }
+        self.reading.entries.append(&mut draft.entries);
+        self.reading.left_out.append(&mut draft.left_out);
+    }
+
+    fn complete(&mut self, draft: &mut Draft) {
+        let Context {
+            origin,
+            queue,
+            zones,
+            now,
+            ..
+        } = self.context;
+        let source = self.format.label();
+        let id = schedule_id(&draft.name, &[origin, source, &draft.scope, &draft.name]);
+        for (n, entry) in (1..).zip(&mut draft.entries) {
+            let id = if n == 1 {
+                id.clone()
+            } else {
+                format!("{id}-{n}")
+            };
+            entry.schedule["schedule_id"] = json!(id);
+            entry.schedule["queue"] = json!(queue);
+            entry.schedule["labels"] = json!({SOURCE_LABEL.0: source, ORIGIN_LABEL: origin});
+            if let Err(reason) = entry.compile(zones, now) {
+                draft.objections.push((entry.line, reason));
+            } else if !self.names.insert(id) {
+                let name = &draft.name;
+                let reason = format!(
+                    "{name:?} is there twice; remove one, or import each with an --origin of its own"
+                );
+                draft.objections.push((entry.line, reason));
+            }
+        }
+    }
+
+    pub(super) fn close(mut self) -> Reading {
+        for (number, (text, fate)) in (1..).zip(self.lines) {
+            let said = text.split('#').next().unwrap_or_default();
+            let fate = match fate {
+                Some(Fate::Taken) if said.trim().is_empty() => Fate::Ignored,
+                Some(fate) => fate,
+                // What stands between documents, and between the items of a list.
+                None if said.chars().all(|c| " \t-.,[]{}".contains(c)) => Fate::Ignored,
+                None => {
+                    let reason = "belongs to nothing that was read; remove it".to_owned();
+                    self.reading
+                        .refusals
+                        .push(Refusal::new(number, text, reason));
+                    Fate::Refused
+                }
+            };
+            self.reading.fates.push(fate);
+        }
+        self.reading.left_out.sort_by_key(|l| l.line);
+        self.reading
+    }
+}

@@ -1,0 +1,242 @@
+//! Schedules of EventBridge Scheduler: the rule and the policies become a schedule, the target its payload.
+//!
+//! Callers: `import`, through `tree`. Invariant: what is over there does not run once more here.
+
+use serde_json::{Value, json};
+
+use super::account::{Account, Draft};
+use super::tree::Node;
+use super::{Context, Entry, Objection};
+use punctual_base::time::Timestamp;
+use punctual_wire::Instant;
+
+const KIND: &str = "eventbridge-target";
+/// The bounds of a retry policy there, which are its defaults too.
+const RETRIES_MAX: u64 = 185;
+const AGE_MAX: u64 = 86_400;
+
+pub(super) fn object(node: &Node, account: &mut Account<'_>) {
+    if node.get("ScheduleExpression").is_none() || node.get("Target").is_none() {
+        let reason = "has no ScheduleExpression or no Target; import what `aws scheduler get-schedule` prints for each schedule";
+        return account.refuse(node.lines(), node.objection(reason));
+    }
+    let mut draft = Draft::default();
+    let done = schedule(node, account.context, &mut draft);
+    draft.keep(done);
+    account.note("a worker of yours calls the targets: the kind is eventbridge-target, the payload the Target (docs/import-others.md)");
+    account.settle(node.lines(), draft);
+}
+
+fn schedule(node: &Node, context: Context<'_>, draft: &mut Draft) -> Result<(), Objection> {
+    draft.name = node.need("Name")?.text()?.to_owned();
+    // An ARN tells accounts and regions apart too.
+    draft.scope = node
+        .get("Arn")
+        .or(node.get("GroupName"))
+        .map_or(Ok("default"), Node::text)?
+        .to_owned();
+    let mut entry = Entry {
+        line: node.need("ScheduleExpression")?.line,
+        schedule: json!({"kind": KIND, "overlap": {"policy": "allow"}}),
+        ..Entry::default()
+    };
+    let end = rule(node, context, &mut entry, draft);
+    let end = draft.keep(end).flatten();
+    for member in node.members()? {
+        let done = setting(member, &mut entry, draft);
+        draft.keep(done);
+    }
+    match end.filter(|end| *end < context.now) {
+        Some(end) => {
+            draft.left_out.clear();
+            draft.leave_out(node.lines(), format!("{} is over since {end}", draft.name));
+        }
+        None => draft.entries.push(entry),
+    }
+    Ok(())
+}
+
+/// Writes the rule, and returns when it ends.
+fn rule(
+    node: &Node,
+    context: Context<'_>,
+    entry: &mut Entry,
+    draft: &mut Draft,
+) -> Result<Option<Timestamp>, Objection> {
+    let expression = node.need("ScheduleExpression")?;
+    let zone = node
+        .get("ScheduleExpressionTimezone")
+        .map_or(Ok("UTC"), Node::text)?;
+    let date = |name| node.get(name).map(instant).transpose();
+    let (start, end) = (date("StartDate")?, date("EndDate")?);
+    let parts = expression
+        .text()?
+        .strip_suffix(')')
+        .and_then(|t| t.split_once('('));
+    let mut rule = match parts.map(|(word, inner)| (word.trim_end(), inner)) {
+        // The calendar would take an alias, a zone and `H` too.
+        Some(("cron", cron))
+            if !cron
+                .to_ascii_uppercase()
+                .replace("THU", "")
+                .contains(['@', '=', 'H', '(']) =>
+        {
+            json!({"cron": cron, "dialect": "eventbridge", "dst_gap": "skip"})
+        }
+        Some(("rate", rate)) => {
+            let every = every(rate).ok_or_else(|| {
+                expression.objection("must count minutes, hours or days: rate(5 minutes)")
+            })?;
+            let anchor = start
+                .or(date("LastModificationDate")?)
+                .or(date("CreationDate")?);
+            if start.is_none() {
+                let from = anchor.map_or("the import".to_owned(), |at| {
+                    format!("its last change, {at}")
+                });
+                entry.notes.push(format!(
+                    "has no StartDate, so the rate counts from {from}; add one to choose the times"
+                ));
+            }
+            json!({"every": every, "anchor": anchor})
+        }
+        Some(("at", at)) => {
+            for date in ["StartDate", "EndDate"]
+                .iter()
+                .filter_map(|name| node.get(name))
+            {
+                draft.leave_out(
+                    date.lines(),
+                    format!("{}: EventBridge ignores it beside at()", date.name),
+                );
+            }
+            entry.schedule["rule"] = json!({"at": at, "time_zone": zone});
+            entry.schedule["past"] = json!("reject");
+            let at = punctual_calendar::parse_at(at, Some(zone), context.zones);
+            return at.map(Some).map_err(|e| (expression.line, e.detail));
+        }
+        _ => {
+            return Err(expression.objection(
+                "must be like cron(0 9 ? * MON *), rate(5 minutes) or at(2030-01-31T09:00:00)",
+            ));
+        }
+    };
+    rule["time_zone"] = json!(zone);
+    rule["start_at"] = json!(start);
+    rule["end_at"] = json!(end);
+    entry.schedule["rule"] = rule;
+    Ok(end.map(|end| end.0))
+}
+
+fn every(rate: &str) -> Option<String> {
+    let (count, unit) = rate
+        .trim()
+        .split_at(rate.trim().find(|c: char| !c.is_ascii_digit())?);
+    let unit = match unit.trim_start() {
+        "minute" | "minutes" => 'm',
+        "hour" | "hours" => 'h',
+        "day" | "days" => 'd',
+        _ => return None,
+    };
+    Some(format!("{}{unit}", count.parse::<u32>().ok()?))
+}
+
+/// In whole seconds. Version 1 of the AWS CLI prints Unix times.
+fn instant(node: &Node) -> Result<Instant, Objection> {
+    let at = match node.json() {
+        Value::String(text) => text.parse::<jiff::Timestamp>().ok(),
+        other => other
+            .to_string()
+            .split('.')
+            .next()
+            .and_then(|s| jiff::Timestamp::from_second(s.parse().ok()?).ok()),
+    };
+    let at = at.ok_or_else(|| {
+        node.objection("must be an instant with an offset, such as 2030-01-31T09:00:00Z")
+    })?;
+    Ok(Instant(Timestamp::from_millis(at.as_second() * 1_000)))
+}
+
+fn setting(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+    match member.name.as_str() {
+        "Name" | "GroupName" | "Arn" | "ScheduleExpression" | "ScheduleExpressionTimezone" => {
+            member.text().map(drop)?
+        }
+        "StartDate" | "EndDate" | "CreationDate" | "LastModificationDate" => drop(instant(member)?),
+        "Description" => entry.schedule["description"] = json!(member.text()?),
+        "State" => entry.paused = member.one_of(&[("ENABLED", false), ("DISABLED", true)])?,
+        "Target" => target(member, entry, draft)?,
+        "FlexibleTimeWindow" => {
+            let is_flexible = member
+                .need("Mode")?
+                .one_of(&[("OFF", false), ("FLEXIBLE", true)])?;
+            if is_flexible {
+                let minutes = member.need("MaximumWindowInMinutes")?.number(1, 1_440)?;
+                entry.schedule["rule"]["jitter"] = json!(format!("{minutes}m"));
+            }
+            let is_known =
+                |m: &&Node| m.name == "Mode" || (is_flexible && m.name == "MaximumWindowInMinutes");
+            draft.objections.extend(
+                member
+                    .members()?
+                    .filter(|m| !is_known(m))
+                    .map(Node::unknown),
+            );
+        }
+        "ActionAfterCompletion" => {
+            draft.leave_out(
+                member.lines(),
+                "ActionAfterCompletion: a completed schedule stays for on_completed.keep_for",
+            );
+        }
+        "KmsKeyArn" => draft.leave_out(
+            member.lines(),
+            "KmsKeyArn: payloads are not encrypted with a key of yours",
+        ),
+        name @ ("ClientToken" | "ResponseMetadata") => draft.leave_out(
+            member.lines(),
+            format!("{name}: of the call, not of the schedule"),
+        ),
+        _ => return Err(member.unknown()),
+    }
+    Ok(())
+}
+
+fn target(node: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+    entry.runs = node.need("Arn")?.text()?.to_owned();
+    let (mut retries, mut age) = (RETRIES_MAX, AGE_MAX);
+    for member in node.members()? {
+        match member.name.as_str() {
+            "RetryPolicy" => {
+                for bound in member.members()? {
+                    match bound.name.as_str() {
+                        "MaximumRetryAttempts" => retries = bound.number(0, RETRIES_MAX)?,
+                        "MaximumEventAgeInSeconds" => age = bound.number(60, AGE_MAX)?,
+                        _ => return Err(bound.unknown()),
+                    }
+                }
+            }
+            "DeadLetterConfig" => draft.leave_out(
+                member.lines(),
+                "DeadLetterConfig: nothing goes to this queue; dead letters stay here (punctual execution dead-letters)",
+            ),
+            name if ["Arn", "RoleArn", "Input"].contains(&name) || name.ends_with("Parameters") => {
+                entry.schedule["payload"][name] = member.json();
+            }
+            _ => draft.objections.push(member.unknown()),
+        }
+    }
+    if entry.schedule["payload"]
+        .to_string()
+        .contains("<aws.scheduler.")
+    {
+        entry.notes.push("<aws.scheduler.…> stays in the payload as it is; the worker has to fill it in from its lease".into());
+    }
+    let age = format!("{age}s");
+    entry.schedule["retry"] = json!({"max_attempts": retries + 1, "max_elapsed": age});
+    entry.schedule["timeouts"] = json!({"start": age});
+    // A day of the shortest rate.
+    entry.schedule["misfire"] =
+        json!({"policy": "fire_all", "catch_up_window": age, "catch_up_max": 1_440});
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! Kubernetes CronJobs: the rule and the policies become a schedule, the Job its payload.
+//!
+//! Callers: `import`, through `tree`. Invariant: retries are counted once, by the schedule or by the Job.
+
+use serde_json::{Value, json};
+
+use super::account::{Account, Draft};
+use super::field::{self, Bounds, Values};
+use super::tree::Node;
+use super::{Entry, Objection};
+use crate::crontab::{MONTHS, WEEKDAYS};
+use punctual_base::limits;
+
+const KIND: &str = "kubernetes-job";
+/// With these a Job counts failures in a way that attempts of the whole Job cannot.
+const COUNTS_BY_POD: [&str; 4] = [
+    "parallelism",
+    "completions",
+    "podFailurePolicy",
+    "backoffLimitPerIndex",
+];
+/// Fields of the CronJob, which a wrong indentation puts into the Job.
+const OF_THE_CRONJOB: [&str; 6] = [
+    "schedule",
+    "timeZone",
+    "concurrencyPolicy",
+    "startingDeadlineSeconds",
+    "successfulJobsHistoryLimit",
+    "failedJobsHistoryLimit",
+];
+
+pub(super) fn object(node: &Node, account: &mut Account<'_>) {
+    let mut draft = Draft::default();
+    let has_times = ["schedule", "schedules", "jobTemplate"]
+        .iter()
+        .any(|name| node.holds(name));
+    match node.get("kind").and_then(|k| k.text().ok()) {
+        Some("CronJob") => {
+            let done = cron_job(node, account.context.time_zone, &mut draft);
+            draft.keep(done);
+            account.note("a worker of yours creates the Jobs: the kind is kubernetes-job, the payload the Job (docs/import-others.md)");
+        }
+        Some(kind) if !has_times => draft.leave_out(
+            node.lines(),
+            format!("{kind} is no CronJob; it stays with Kubernetes"),
+        ),
+        _ => draft.objections.push(node.objection(
+            "is not of kind CronJob; import what `kubectl get cronjobs -o yaml` prints",
+        )),
+    }
+    account.settle(node.lines(), draft);
+}
+
+fn cron_job(node: &Node, zone: &str, draft: &mut Draft) -> Result<(), Objection> {
+    node.need("apiVersion")?.one_of(&[
+        ("batch/v1", ()),
+        ("batch/v1beta1", ()),
+        ("batch/v2alpha1", ()),
+    ])?;
+    for member in node.members()? {
+        match member.name.as_str() {
+            "apiVersion" | "kind" | "metadata" | "spec" => {}
+            "status" => draft.leave_out(
+                member.lines(),
+                "status: past and running Jobs are not brought",
+            ),
+            _ => draft.objections.push(member.unknown()),
+        }
+    }
+    metadata(node.need("metadata")?, draft)?;
+    let spec = node.need("spec")?;
+    let expression = spec.need("schedule")?;
+    let name = format!("{}/{}", draft.scope, draft.name)
+        .trim_start_matches('/')
+        .to_owned();
+    let mut entry = Entry {
+        line: expression.line,
+        schedule: json!({
+            "description": format!("CronJob {name}"),
+            "kind": KIND,
+            "misfire": {"policy": "fire_latest"},
+            "overlap": {"policy": "allow"},
+        }),
+        runs: format!("Job {name}"),
+        ..Entry::default()
+    };
+    let own_zone = spec.get("timeZone").map(Node::text).transpose()?;
+    if own_zone.is_none() {
+        entry.notes.push(format!("has no timeZone and is read in {zone}; --time-zone names the zone of kube-controller-manager"));
+    }
+    let rule = rule(expression.text()?, own_zone.unwrap_or(zone))
+        .map_err(|why| expression.objection(&why));
+    entry.schedule["rule"] = draft.keep(rule).unwrap_or_default();
+    for member in spec.members()? {
+        let done = policy(member, &mut entry, draft);
+        draft.keep(done);
+    }
+    job(spec.need("jobTemplate")?, &mut entry, draft)?;
+    draft.entries.push(entry);
+    Ok(())
+}
+
+fn metadata(node: &Node, draft: &mut Draft) -> Result<(), Objection> {
+    draft.name = node.need("name")?.text()?.to_owned();
+    for member in node.members()? {
+        match member.name.as_str() {
+            "name" => {}
+            "namespace" => draft.scope = member.text()?.to_owned(),
+            name @ ("labels" | "annotations" | "ownerReferences" | "finalizers" | "uid"
+            | "resourceVersion" | "generation" | "creationTimestamp" | "managedFields"
+            | "selfLink" | "generateName") => {
+                draft.leave_out(
+                    member.lines(),
+                    format!("{name}: of the CronJob itself, not of its Jobs"),
+                );
+            }
+            _ => draft.objections.push(member.unknown()),
+        }
+    }
+    Ok(())
+}
+
+fn policy(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+    match member.name.as_str() {
+        "schedule" | "timeZone" | "jobTemplate" => {}
+        "concurrencyPolicy" => {
+            entry.schedule["overlap"] = member.one_of(&[
+                ("Allow", json!({"policy": "allow"})),
+                // Not `skip`: when the Job ends, the controller starts the newest time that it missed.
+                ("Forbid", json!({"policy": "buffer", "buffer": 1, "drop": "oldest"})),
+                ("Replace", json!({"policy": "cancel_running"})),
+            ])?;
+        }
+        "startingDeadlineSeconds" => {
+            let deadline = format!("{}s", member.number(1, limits::CATCH_UP_WINDOW_MS.max / 1_000)?);
+            entry.schedule["misfire"]["catch_up_window"] = json!(deadline);
+            entry.schedule["timeouts"]["start"] = json!(deadline);
+        }
+        "suspend" => entry.paused = member.json().as_bool().ok_or_else(|| member.objection("must be true or false"))?,
+        name @ ("successfulJobsHistoryLimit" | "failedJobsHistoryLimit") => draft.leave_out(
+            member.lines(),
+            format!("{name}: history is kept by age, the queue's retention; ttlSecondsAfterFinished removes old Jobs"),
+        ),
+        _ => return Err(member.unknown()),
+    }
+    Ok(())
+}
+
+fn job(template: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objection> {
+    let spec = template.need("spec")?;
+    let pod = spec.need("template")?.need("spec")?;
+    pod.need("containers")?;
+    let strange = template
+        .members()?
+        .filter(|m| m.name != "spec" && m.name != "metadata");
+    let misplaced = spec
+        .members()?
+        .chain(pod.members()?)
+        .filter(|m| OF_THE_CRONJOB.contains(&m.name.as_str()));
+    draft.objections.extend(
+        strange
+            .chain(misplaced)
+            .chain(pod.get("backoffLimit"))
+            .map(Node::unknown),
+    );
+    let mut job = json!({"apiVersion": "batch/v1", "kind": "Job", "spec": spec.json()});
+    if let Some(metadata) = template.get("metadata") {
+        // The controller passes on these two and no others.
+        for member in metadata
+            .members()?
+            .filter(|m| m.name == "labels" || m.name == "annotations")
+        {
+            job["metadata"][&member.name] = member.json();
+        }
+    }
+    job["metadata"]["generateName"] = json!(format!("{}-", draft.name));
+    if !draft.scope.is_empty() {
+        job["metadata"]["namespace"] = json!(draft.scope);
+    }
+    if let Some(deadline) = spec.get("activeDeadlineSeconds") {
+        entry.schedule["timeouts"]["total"] = json!(format!(
+            "{}s",
+            deadline.number(1, limits::TIMEOUT_MS.max / 1_000)?
+        ));
+    }
+    entry.schedule["retry"] = match COUNTS_BY_POD
+        .iter()
+        .find(|name| spec.get(name).is_some_and(|n| n.json() != 1))
+    {
+        Some(name) => {
+            entry.notes.push(format!(
+                "with {name} the Job counts its own retries, so the schedule makes one attempt"
+            ));
+            json!({"max_attempts": 1})
+        }
+        None => {
+            let retries = spec
+                .get("backoffLimit")
+                .map_or(Ok(6), |n| n.number(0, limits::MAX_ATTEMPTS.max - 1))?;
+            job["spec"]["backoffLimit"] = json!(0);
+            json!({"max_attempts": retries + 1, "initial_backoff": "10s", "multiplier": 2, "max_backoff": "6m", "jitter": 0})
+        }
+    };
+    entry.schedule["payload"] = job;
+    Ok(())
+}
+
+/// The controller looks at the wall clock alone: a time that does not exist is lost, one that comes twice runs twice.
+fn rule(text: &str, zone: &str) -> Result<Value, String> {
+    let mut rule =
+        json!({"cron": text, "time_zone": zone, "dst_gap": "skip", "dst_overlap": "both"});
+    if text.contains("TZ=") {
+        return Err(
+            "names a zone, which Kubernetes no longer takes there; move it to timeZone".into(),
+        );
+    }
+    if text.starts_with("@every") {
+        return Err(
+            "counts from the last run; write five fields, or put a schedule with \"every\"".into(),
+        );
+    }
+    if text
+        .strip_prefix('@')
+        .is_some_and(|word| crate::crontab::ALIASES.contains(&word))
+    {
+        return Ok(rule);
+    }
+    let [minute, hour, day, month, weekday] = text.split_whitespace().collect::<Vec<_>>()[..]
+    else {
+        return Err("must have five fields, or be a word such as @daily".into());
+    };
+    // Unlike cron's, this star does not count with a step behind it.
+    let is_star = |text: &str| {
+        text.split(',')
+            .any(|item| matches!(item, "*" | "?" | "*/1" | "?/1"))
+    };
+    let either = !is_star(day) && !is_star(weekday);
+    let (mut day, mut weekday) = (
+        values(day, (1, 31), &[])?,
+        values(weekday, (0, 6), &WEEKDAYS)?,
+    );
+    if either && (day == "*" || weekday == "*") {
+        (day, weekday) = ("*".into(), "*".into());
+    } else if either {
+        rule["day_match"] = json!("or");
+    }
+    let (minute, hour, month) = (
+        values(minute, (0, 59), &[])?,
+        values(hour, (0, 23), &[])?,
+        values(month, (1, 12), &MONTHS)?,
+    );
+    rule["cron"] = json!(format!("{minute} {hour} {day} {month} {weekday}"));
+    Ok(rule)
+}
+
+fn values(text: &str, bounds: Bounds, names: &[&str]) -> Result<String, String> {
+    let (min, max) = bounds;
+    let number = |text: &str| {
+        let named = (min..)
+            .zip(names)
+            .find(|(_, name)| name.eq_ignore_ascii_case(text));
+        named
+            .map(|(number, _)| number)
+            .or_else(|| field::number(text))
+    };
+    let item = |text: &str| {
+        let (range, step) = text.split_once('/').unwrap_or((text, "1"));
+        let (first, last) = match range.split_once('-') {
+            _ if matches!(range, "*" | "?") => bounds,
+            Some((first, last)) => (number(first)?, number(last)?),
+            None if text.contains('/') => (number(range)?, max),
+            None => (number(range)?, number(range)?),
+        };
+        field::range(first, last, field::number(step)?, bounds)
+    };
+    let mut all = Values::new();
+    for text in text.split(',') {
+        all.extend(item(text).ok_or_else(|| format!("has {text:?}, which Kubernetes refuses; write values, ranges or steps within {min}-{max}"))?);
+    }
+    Ok(field::write(&all, Some(bounds)))
+}

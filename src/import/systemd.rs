@@ -1,0 +1,347 @@
+//! Timer units: each `OnCalendar=` becomes a schedule that starts the timer's unit with `systemctl`.
+//!
+//! Callers: `import`. The service stays with systemd, so its user, sandbox, dependencies and journal stay what they are, and
+//! its file is not read. In the output of `systemctl cat` a comment with a path begins each unit; its drop-ins follow it.
+
+use serde_json::{Value, json};
+
+use super::account::{Account, Draft, Lines};
+use super::{Context, Entry, Fate, Objection, on_calendar};
+use crate::crontab::KIND;
+use punctual_base::time::Millis;
+use punctual_client::worker::process::USER_LABEL;
+use punctual_wire::Span;
+
+/// Settings that make a timer elapse; an empty one takes back all before it.
+const TRIGGERS: [&str; 6] = [
+    "OnCalendar",
+    "OnActiveSec",
+    "OnBootSec",
+    "OnStartupSec",
+    "OnUnitActiveSec",
+    "OnUnitInactiveSec",
+];
+/// Settings of `[Unit]` that change no time of a timer that is active.
+const OF_THE_UNIT: [&str; 10] = [
+    "Documentation",
+    "After",
+    "Before",
+    "Wants",
+    "Requires",
+    "Conflicts",
+    "DefaultDependencies",
+    "RefuseManualStart",
+    "RefuseManualStop",
+    "RequiresMountsFor",
+];
+
+#[derive(Default)]
+struct Timer<'a> {
+    path: Option<&'a str>,
+    /// From its first setting to its last.
+    lines: Option<Lines>,
+    section: String,
+    triggers: Vec<(Lines, String, String)>,
+    description: Option<String>,
+    unit: Option<String>,
+    persistent: bool,
+    jitter: Millis,
+    draft: Draft,
+}
+
+pub(super) fn read(text: &str, account: &mut Account<'_>) {
+    let path = account.context.path.filter(|p| p.ends_with(".timer"));
+    let mut timer = Timer {
+        path,
+        ..Timer::default()
+    };
+    let mut open: Option<(usize, String)> = None;
+    // The empty line ends a last line that is continued.
+    for (number, raw) in (1..).zip(text.lines().chain([""])) {
+        let line = raw.trim_ascii();
+        if line.starts_with(['#', ';']) {
+            account.mark(number..=number, Fate::Ignored);
+            let heading = line
+                .strip_prefix("# ")
+                .filter(|p| p.starts_with('/') && p.ends_with(".timer"));
+            // A file's own name counts, whatever its comments say.
+            if heading.is_some() && path.is_none() {
+                timer.settle(account);
+                timer = Timer {
+                    path: heading,
+                    ..Timer::default()
+                };
+            }
+            continue;
+        }
+        let (first, mut whole) = open.take().unwrap_or((number, String::new()));
+        whole.push_str(line);
+        if raw.bytes().rev().take_while(|b| *b == b'\\').count() % 2 == 1 {
+            whole.pop();
+            open = Some((first, whole + " "));
+        } else if !whole.is_empty() {
+            timer.lines = Some(timer.lines.map_or(first, |l| *l.start())..=number);
+            let done = timer.line(first..=number, whole.trim_ascii());
+            timer.draft.keep(done.map_err(|reason| (first, reason)));
+        }
+    }
+    timer.settle(account);
+}
+
+impl Timer<'_> {
+    fn line(&mut self, lines: Lines, text: &str) -> Result<(), String> {
+        if let Some(name) = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')) {
+            name.clone_into(&mut self.section);
+            return match name {
+                "Unit" | "Timer" | "Install" => Ok(()),
+                _ => Err(format!(
+                    "{text} is no section of a timer; import the .timer file, its service stays with systemd"
+                )),
+            };
+        }
+        let Some((key, value)) = text.split_once('=') else {
+            return Err("is neither [Section] nor Name=value; correct or remove it".into());
+        };
+        let (key, value) = (key.trim_ascii(), value.trim_ascii());
+        match self.section.as_str() {
+            "" => {
+                return Err(
+                    "stands before every section, where systemd ignores it; move or remove it"
+                        .into(),
+                );
+            }
+            "Timer" => {
+                return self
+                    .setting(lines, key, value)
+                    .map_err(|why| format!("{key}=: {why}"));
+            }
+            "Unit" if key == "Description" => self.description = Some(value.to_owned()),
+            "Unit" if OF_THE_UNIT.contains(&key) => {
+                self.draft.leave_out(
+                    lines,
+                    format!("{key}= is about the timer unit itself; the service keeps its own"),
+                );
+            }
+            "Unit"
+                if ["Condition", "Assert", "BindsTo", "PartOf", "Requisite"]
+                    .iter()
+                    .any(|k| key.starts_with(k)) =>
+            {
+                return Err(format!(
+                    "{key}= decides whether the timer is active, and has no counterpart; move it to the service"
+                ));
+            }
+            "Install"
+                if ["WantedBy", "RequiredBy", "Also", "Alias", "DefaultInstance"]
+                    .contains(&key) =>
+            {
+                self.draft.leave_out(lines, format!("{key}= is about enabling the timer; a schedule is active until it is paused"));
+            }
+            "Unit" | "Install" => {
+                return Err(format!(
+                    "{key}= has no counterpart in this section; move or remove it"
+                ));
+            }
+            // The section is refused already.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn setting(&mut self, lines: Lines, key: &str, value: &str) -> Result<(), String> {
+        let mut instead = |what: &str| {
+            self.draft
+                .leave_out(lines.clone(), format!("{key}=: {what}"))
+        };
+        match key {
+            "Persistent" => self.persistent = boolean(value)?,
+            "RandomizedDelaySec" => self.jitter = span(value)?,
+            "Unit" if self.unit.is_some() => instead("systemd goes by the first one"),
+            "Unit" => self.unit = Some(value.to_owned()),
+            "AccuracySec" => {
+                span(value).map(|_| instead("runs start at the beginning of this window"))?
+            }
+            "RemainAfterElapse" => instead("a completed schedule stays for on_completed.keep_for"),
+            "FixedRandomDelay" if boolean(value)? => {
+                instead("the delay is within the same window, but differs from run to run")
+            }
+            "WakeSystem" | "OnClockChange" | "OnTimezoneChange" if boolean(value)? => {
+                return Err("only the machine itself can do that; leave this timer with systemd, or remove the line".into());
+            }
+            "FixedRandomDelay" | "WakeSystem" | "OnClockChange" | "OnTimezoneChange"
+            | "DeferReactivation" => drop(boolean(value)?),
+            _ if !TRIGGERS.contains(&key) => {
+                return Err("is not known here; correct or remove it".into());
+            }
+            _ if value.is_empty() => {
+                for (earlier, name, _) in self.triggers.drain(..) {
+                    self.draft.leave_out(
+                        earlier,
+                        format!("{name}= is taken back by line {}", lines.start()),
+                    );
+                }
+            }
+            _ => self
+                .triggers
+                .push((lines, key.to_owned(), value.to_owned())),
+        }
+        Ok(())
+    }
+
+    fn settle(mut self, account: &mut Account<'_>) {
+        let Some(lines) = self.lines.clone() else {
+            return;
+        };
+        let (first, context) = (*lines.start(), account.context);
+        let file = self
+            .path
+            .and_then(|p| p.rsplit('/').next())
+            .unwrap_or_default();
+        self.draft.name = file.strip_suffix(".timer").unwrap_or_default().to_owned();
+        self.draft.scope = context.user.unwrap_or_default().to_owned();
+        let command = self.command(context).map_err(|reason| (first, reason));
+        let command = self.draft.keep(command).unwrap_or_default();
+        if self.triggers.is_empty() {
+            self.draft
+                .objections
+                .push((first, "has no OnCalendar= in [Timer]; add one".into()));
+        }
+        for (lines, key, value) in &self.triggers {
+            let line = *lines.start();
+            if let Some(rule) = self
+                .draft
+                .keep(trigger(line, key, value, context.time_zone))
+            {
+                let schedule = self.schedule(rule, &command, context);
+                self.draft.entries.push(Entry {
+                    line,
+                    schedule,
+                    runs: command.clone(),
+                    ..Entry::default()
+                });
+            }
+        }
+        if self.draft.objections.is_empty() {
+            account.note("a file does not say whether its timer is enabled: compare with `systemctl list-timers`");
+            account.note("a time that comes while the service runs is skipped; systemd may make up for it when the service ends");
+        }
+        account.settle(lines, self.draft);
+    }
+
+    fn command(&self, context: Context<'_>) -> Result<String, String> {
+        let name = &self.draft.name;
+        if name.is_empty() {
+            return Err("the timer's name is not known; import a file NAME.timer, or what `systemctl cat NAME.timer` prints".into());
+        }
+        if name.ends_with('@') {
+            return Err(format!(
+                "is a template; import each instance by its link or by a copy, {name}INSTANCE.timer"
+            ));
+        }
+        let instance = name.split_once('@').map_or("", |(_, instance)| instance);
+        let unit = self
+            .unit
+            .as_ref()
+            .map_or_else(|| format!("{name}.service"), |u| u.replace("%i", instance));
+        let plain = unit
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || ":-_.@\\".contains(c));
+        let is_service = unit.ends_with(".service");
+        if !plain
+            || unit.starts_with(['-', '.'])
+            || unit.contains("@.")
+            || !(is_service || unit.ends_with(".target"))
+        {
+            return Err(format!(
+                "{unit:?} is not the whole name of a service or target; write it out in Unit="
+            ));
+        }
+        // A target never ends.
+        let wait = if is_service { " --wait" } else { "" };
+        let start = format!("start{wait} {}", unit.replace('\\', "\\\\"));
+        match context.user {
+            Some(_) => Ok(format!(
+                "XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user {start}"
+            )),
+            None if self.path.is_some_and(|p| p.contains("/systemd/user/")) => {
+                Err("is a user's timer; say whose with --user".into())
+            }
+            None => Ok(format!("systemctl {start}")),
+        }
+    }
+
+    fn schedule(&self, mut rule: Value, command: &str, context: Context<'_>) -> Value {
+        if self.jitter > Millis::ZERO {
+            rule["jitter"] = json!(Span(self.jitter));
+        }
+        let user = context.user.unwrap_or("root");
+        json!({
+            "description": self.description,
+            "kind": KIND,
+            "payload": {"shell": command, "env": {"MAILTO": ""}, "user": user},
+            "requires": {USER_LABEL: user},
+            "rule": rule,
+            "misfire": {"policy": if self.persistent { "fire_latest" } else { "skip" }},
+            // With `skip` one run waits for a machine that is off, as Persistent= asks.
+            "overlap": {"policy": "skip"},
+            "timeouts": {"start": (!self.persistent).then_some(Span(context.wait_for_worker))},
+            "retry": {"max_attempts": 1},
+        })
+    }
+}
+
+fn trigger(line: usize, key: &str, value: &str, zone: &str) -> Result<Value, Objection> {
+    let rule = match key {
+        "OnCalendar" => on_calendar::rule(value, zone),
+        "OnUnitActiveSec" => Err("counts from the last start of the service; write OnCalendar=, or put a schedule with \"every\"".into()),
+        "OnUnitInactiveSec" => Err("counts from the last end of the service; write OnCalendar=, or put a schedule with \"after_end\"".into()),
+        _ => Err("counts from a start on one machine, which a cluster does not see; leave it in a timer of its own".into()),
+    };
+    rule.map_err(|why| (line, format!("{key}=: {why}")))
+}
+
+fn boolean(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "yes" | "y" | "true" | "t" | "on" => Ok(true),
+        "0" | "no" | "n" | "false" | "f" | "off" => Ok(false),
+        _ => Err(format!(
+            "systemd ignores {text:?}; write true or false, and a comment on a line of its own"
+        )),
+    }
+}
+
+/// A time span in systemd's units; without one, seconds.
+fn span(text: &str) -> Result<Millis, String> {
+    let wrong =
+        || format!("{text:?} is no time span of whole numbers; write 90, 15min or 1h 30min");
+    let (mut rest, mut micros) = (text, 0_u64);
+    loop {
+        let (digits, after) = rest.split_at(
+            rest.find(|c: char| !c.is_ascii_digit())
+                .unwrap_or(rest.len()),
+        );
+        let (unit, after) = after.split_at(
+            after
+                .find(|c: char| c.is_ascii_digit())
+                .unwrap_or(after.len()),
+        );
+        let each: u64 = match unit.trim_ascii() {
+            "us" | "usec" => 1,
+            "ms" | "msec" => 1_000,
+            "" | "s" | "sec" | "second" | "seconds" => 1_000_000,
+            "m" | "min" | "minute" | "minutes" => 60_000_000,
+            "h" | "hr" | "hour" | "hours" => 3_600_000_000,
+            "d" | "day" | "days" => 86_400_000_000,
+            "w" | "week" | "weeks" => 604_800_000_000,
+            _ => return Err(wrong()),
+        };
+        let sum = digits
+            .parse()
+            .ok()
+            .and_then(|n| each.checked_mul(n)?.checked_add(micros));
+        (rest, micros) = (after, sum.ok_or_else(wrong)?);
+        if rest.is_empty() {
+            return Ok(Millis(micros / 1_000));
+        }
+    }
+}
