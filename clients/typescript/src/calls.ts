@@ -245,7 +245,7 @@ export type Cause =
 export interface Claim {
   /** Kinds that it has handlers for, at most 256; `null`: all. */
   kinds?: string[] | null;
-  /** Labels that it shows to executions with `requires`; at most 32. */
+  /** Labels that it shows to executions with `requires`; at most 32. `ann,bob` shows both values, and `*` every one. */
   labels?: Record<string, string> | null;
   /** Length of each lease: 1 s to 24 h. */
   lease_ms?: number | null;

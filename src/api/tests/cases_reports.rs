@@ -9,7 +9,7 @@ use super::whole::{Nodes, reference};
 use punctual_base::time::{Clock, Timestamp, duration};
 
 /// When the first step of every case is taken.
-const BEGINNING: &str = "2027-01-15T09:00:10.500Z";
+const BEGINNING: &str = "2027-01-15T08:00:10.500Z";
 
 async fn call(nodes: &Nodes, call: &str, step: &Value) -> Result<Value, String> {
     let (method, path) = call.split_once(' ').unwrap();

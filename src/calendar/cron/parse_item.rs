@@ -295,7 +295,12 @@ impl<'t> Context<'t> {
 
     fn value(self, text: &str) -> Result<Value, RuleError> {
         if text.is_empty() {
-            return Err(self.refuse("a value is missing beside - or /"));
+            let hint = match self.field {
+                // Some schedulers count from the end with -1, -2.
+                Field::DayOfMonth => "; the last day is L, the one before it L-1",
+                _ => "",
+            };
+            return Err(self.refuse(&format!("a value is missing beside - or /{hint}")));
         }
         if text.bytes().all(|b| b.is_ascii_digit()) {
             let number = self.number(text)?;

@@ -238,7 +238,7 @@ class Claim(TypedDict):
     kinds: NotRequired[list[str] | None]
     """Kinds that it has handlers for, at most 256; `null`: all."""
     labels: NotRequired[dict[str, str] | None]
-    """Labels that it shows to executions with `requires`; at most 32."""
+    """Labels that it shows to executions with `requires`; at most 32. `ann,bob` shows both values, and `*` every one."""
     lease_ms: NotRequired[int | None]
     """Length of each lease: 1 s to 24 h."""
     max: NotRequired[int | None]
