@@ -104,8 +104,8 @@ pub struct Parts {
     pub zones: ZoneData,
     /// Free space on the disk of the data directory, for metrics and [`ApiConfig::disk_reserve`].
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    /// What clients are shown, if the API speaks TLS: metrics say when it runs out.
-    pub tls: Option<Arc<Tls>>,
+    /// What clients and other nodes are shown: metrics say when the first runs out.
+    pub tls: Vec<Arc<Tls>>,
     /// Settings.
     pub config: ApiConfig,
 }
@@ -119,7 +119,7 @@ pub struct Api {
     pub runtime: Arc<dyn Runtime>,
     pub zones: ZoneData,
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
-    pub tls: Option<Arc<Tls>>,
+    pub tls: Vec<Arc<Tls>>,
     pub config: ApiConfig,
     routes: Routes,
     document: OnceLock<Bytes>,

@@ -53,7 +53,7 @@ punctual_leader::metrics! {
             "How far a member's wall clock is ahead of this node's, when measured last; negative: behind."
             => "Page above 0.5 s either way (`max_clock_skew`): look at time synchronisation on the node that differs from the others.";
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
-            "Until the certificate that clients are shown, or one behind it, runs out; negative: it has. Absent without `[tls]`."
+            "Until the first certificate that clients or other nodes are shown runs out; negative: it has. Absent without `[tls]` and `[peer_tls]`."
             => "Page below 1,209,600 (two weeks): put a new certificate in its place; the node takes it without a restart.";
         LogBytes: Gauge "raft_log_bytes" Bytes []
             "Size of the log that this node holds."

@@ -260,7 +260,7 @@ fn api_over(
         runtime: Arc::new(runtime),
         zones: ZoneData::bundled(),
         free_bytes: Box::new(move || Some(free.load(Ordering::SeqCst))),
-        tls: None,
+        tls: Vec::new(),
         config: ApiConfig {
             node: 1,
             version: "0.0.0",

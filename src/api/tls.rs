@@ -1,7 +1,7 @@
-//! TLS for clients: the certificate that this node shows.
+//! TLS: the certificate that this node shows to clients, or to the other nodes.
 //!
 //! Purpose: read certificate and key, speak TLS 1.2 and 1.3 by them, and go on with new ones when the files change. Callers:
-//! `node` opens it, `server` accepts by it.
+//! `node` opens it, `server` accepts by it, and `raft::net` through `peers`.
 //! Invariants:
 //! 1. What cannot be read, or does not belong together, never replaces a certificate that works.
 //! 2. A new certificate holds for new connections; those that are open go on.
@@ -17,16 +17,16 @@ use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use punctual_base::rt::{self, Runtime};
 use punctual_base::time::{Millis, Timestamp};
 
 mod expiry;
+mod peers;
 
 /// How often the files are looked at.
 const LOOK: Duration = Duration::from_secs(10);
@@ -49,13 +49,16 @@ pub struct CertificateFiles {
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
+    /// Between nodes: the authorities, one of which must have signed the certificate of the other side.
+    pub authority: Option<PathBuf>,
 }
 
-/// The text of both files. Has no `Debug`, because of the key.
+/// The text of the files. Has no `Debug`, because of the key.
 #[derive(PartialEq, Eq)]
 struct Texts {
     certificate: Vec<u8>,
     key: Vec<u8>,
+    authority: Option<Vec<u8>>,
 }
 
 impl CertificateFiles {
@@ -67,41 +70,70 @@ impl CertificateFiles {
         Ok(Texts {
             certificate: read(&self.certificate)?,
             key: read(&self.key)?,
+            authority: self.authority.as_deref().map(read).transpose()?,
         })
     }
 
-    fn certified(&self, texts: &Texts, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+    fn load(&self, texts: &Texts) -> Result<Loaded, String> {
         let (certificate, key) = (self.certificate.display(), self.key.display());
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&texts.certificate).collect();
-        let chain = chain.map_err(|error| format!("{certificate} is not PEM: {error}"))?;
-        if chain.is_empty() {
-            return Err(format!(
-                "{certificate} holds no certificate: it needs a part that begins with -----BEGIN CERTIFICATE-----"
-            ));
-        }
+        let chain = certificates(&self.certificate, &texts.certificate)?;
+        let ends_at = chain.iter().filter_map(|part| expiry::ends_at(part)).min();
         let private = PrivateKeyDer::from_pem_slice(&texts.key)
             .map_err(|error| format!("{key} holds no private key in PEM: {error}"))?;
-        CertifiedKey::from_der(chain, private, provider)
-            .map_err(|error| format!("{certificate} and {key} cannot be used together: {error}"))
+        let certified = CertifiedKey::from_der(chain, private, &provider())
+            .map_err(|error| format!("{certificate} and {key} cannot be used together: {error}"))?;
+        let (server, connector) = match self.authority.as_ref().zip(texts.authority.as_ref()) {
+            Some((path, text)) => {
+                let both = peers::mutual(certified, certificates(path, text)?);
+                let path = path.display();
+                let (server, client) = both.map_err(|error| {
+                    format!("{certificate} must be signed by an authority in {path}, for servers and for clients: {error}")
+                })?;
+                (server, Some(Arc::new(client).into()))
+            }
+            None => (for_clients(certified).map_err(|e| e.to_string())?, None),
+        };
+        Ok(Loaded {
+            acceptor: Arc::new(server).into(),
+            connector,
+            ends_at,
+        })
     }
 }
 
-/// What is shown at present.
-#[derive(Debug)]
-struct Shown(RwLock<Arc<CertifiedKey>>);
-
-impl ResolvesServerCert for Shown {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.read()))
+fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let path = path.display();
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
+    let all = all.map_err(|error| format!("{path} is not PEM: {error}"))?;
+    if all.is_empty() {
+        return Err(format!(
+            "{path} holds no certificate: it needs a part that begins with -----BEGIN CERTIFICATE-----"
+        ));
     }
+    Ok(all)
+}
+
+fn for_clients(certified: CertifiedKey) -> Result<ServerConfig, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    config.alpn_protocols = vec![HTTP2.to_vec(), b"http/1.1".to_vec()];
+    Ok(config)
+}
+
+/// What new connections get.
+struct Loaded {
+    acceptor: TlsAcceptor,
+    /// Only between nodes.
+    connector: Option<TlsConnector>,
+    ends_at: Option<Timestamp>,
 }
 
 /// See the module.
 pub struct Tls {
     files: CertificateFiles,
-    provider: Arc<CryptoProvider>,
-    shown: Arc<Shown>,
-    acceptor: TlsAcceptor,
+    loaded: RwLock<Loaded>,
     /// What the files held when they were looked at last.
     seen: Mutex<Result<Texts, String>>,
     /// When the log was last told that the certificate runs out.
@@ -114,32 +146,19 @@ impl Tls {
     /// # Errors
     /// What is wrong with them, in words.
     pub fn open(files: CertificateFiles) -> Result<Self, String> {
-        let provider = provider();
         let texts = files.read()?;
-        let certified = files.certified(&texts, &provider)?;
-        let shown = Arc::new(Shown(RwLock::new(Arc::new(certified))));
-        let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?;
-        let resolver = Arc::clone(&shown) as Arc<dyn ResolvesServerCert>;
-        let mut config = config.with_no_client_auth().with_cert_resolver(resolver);
-        config.alpn_protocols = vec![HTTP2.to_vec(), b"http/1.1".to_vec()];
         Ok(Self {
+            loaded: RwLock::new(files.load(&texts)?),
             files,
-            provider,
-            shown,
-            acceptor: TlsAcceptor::from(Arc::new(config)),
             seen: Mutex::new(Ok(texts)),
             reminded: Mutex::new(None),
         })
     }
 
-    /// When the first of the certificates that clients are shown runs out.
+    /// When the first of the certificates that are shown runs out.
     #[must_use]
     pub fn ends_at(&self) -> Option<Timestamp> {
-        let shown = self.shown.0.read();
-        let ends = shown.cert.iter().filter_map(|part| expiry::ends_at(part));
-        ends.min()
+        self.loaded.read().ends_at
     }
 
     /// Says that the certificate runs out, if that is soon.
@@ -148,8 +167,8 @@ impl Tls {
         let end = self.ends_at().filter(|end| *end < now.plus(LATE))?;
         let file = self.files.certificate.display();
         let (does, then) = match end < now {
-            true => ("ran out", "clients refuse it"),
-            false => ("runs out", "clients refuse it then"),
+            true => ("ran out", "is refused"),
+            false => ("runs out", "is refused then"),
         };
         Some(format!(
             "the certificate in {file}, or one behind it, {does} at {end}, and {then}: put a new one in its place"
@@ -185,16 +204,17 @@ impl Tls {
         if *seen == now {
             return;
         }
-        let certified = match &now {
-            Ok(texts) => self.files.certified(texts, &self.provider),
+        let loaded = match &now {
+            Ok(texts) => self.files.load(texts),
             Err(why) => Err(why.clone()),
         };
         *seen = now;
         drop(seen);
-        match certified {
-            Ok(certified) => {
-                *self.shown.0.write() = Arc::new(certified);
-                tracing::info!("new connections see the new certificate");
+        match loaded {
+            Ok(loaded) => {
+                *self.loaded.write() = loaded;
+                let file = self.files.certificate.display();
+                tracing::info!(%file, "new connections see the new certificate");
             }
             Err(why) => tracing::warn!("the certificate stays the one before: {why}"),
         }
@@ -205,7 +225,8 @@ impl Tls {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let stream = self.acceptor.accept(stream).await?;
+        let accepting = self.loaded.read().acceptor.accept(stream);
+        let stream = accepting.await?;
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
         Ok((stream, is_http2))
     }
@@ -215,7 +236,7 @@ impl Tls {
 pub(crate) mod testing {
     use rustls::pki_types::ServerName;
     use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
-    use tokio_rustls::{TlsConnector, client};
+    use tokio_rustls::client;
 
     use super::*;
 
@@ -231,6 +252,7 @@ pub(crate) mod testing {
             let files = CertificateFiles {
                 certificate: dir.path().join("certificate.pem"),
                 key: dir.path().join("key.pem"),
+                authority: None,
             };
             Self { files, _dir: dir }
         }

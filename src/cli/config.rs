@@ -24,7 +24,7 @@ pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
     match verb {
         Verb::Check(settings) => {
             let config = settings.load()?.config;
-            let late = node::certificate_warning(&config, SystemClock.wall());
+            let late = node::certificate_warnings(&config, SystemClock.wall());
             let warnings = warnings(&config).into_iter().map(str::to_owned);
             let warnings: Vec<String> = warnings.chain(late).collect();
             if output.is_json() {

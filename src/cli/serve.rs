@@ -193,7 +193,10 @@ pub(super) fn warnings(config: &ServeConfig) -> Vec<&'static str> {
             "tokens and answers travel unencrypted: let only a proxy that speaks TLS reach this address, or set [tls]",
         );
     }
-    if config.peer_port_unprotected && !config.peer_secrets.are_set() {
+    if config.peer_port_unprotected
+        && !config.peer_secrets.are_set()
+        && config.peer_ca_file.is_none()
+    {
         found.push("peer_port_unprotected: whoever reaches the peer port can pass for a node");
     }
     found

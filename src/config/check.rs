@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use punctual_raft::net::PeerSecrets;
 
@@ -70,6 +71,15 @@ impl ServeConfig {
         }
     }
 
+    /// The keys of `[peer_tls]`, each with its file.
+    pub(crate) fn peer_tls_files(&self) -> [(&'static str, &Option<PathBuf>); 3] {
+        [
+            ("peer_tls.ca_file", &self.peer_ca_file),
+            ("peer_tls.certificate_file", &self.peer_tls.certificate_file),
+            ("peer_tls.key_file", &self.peer_tls.key_file),
+        ]
+    }
+
     fn check_peer_port(&self, found: &mut Vec<Problem>) {
         let secrets = &self.peer_secrets;
         if PeerSecrets::read(EXAMPLE_SECRET).is_ok_and(|example| example == *secrets) {
@@ -77,7 +87,16 @@ impl ServeConfig {
                 "is the example that everybody knows; make your own with: openssl rand -hex 32";
             found.push(Problem::of_key("peer_secret", what));
         }
-        if secrets.are_set() || self.peer_secret_file.is_some() || self.peer_port_unprotected {
+        let files = self.peer_tls_files();
+        let has_tls = files.iter().any(|(_, file)| file.is_some());
+        for (key, _) in files.iter().filter(|(_, file)| has_tls && file.is_none()) {
+            found.push(Problem::of_key(
+                key,
+                "is missing; [peer_tls] needs all three files",
+            ));
+        }
+        let has_secret = secrets.are_set() || self.peer_secret_file.is_some();
+        if has_tls || has_secret || self.peer_port_unprotected {
             return;
         }
         let own = self.peer_listen.filter(|a| !a.ip().is_loopback());
@@ -90,7 +109,7 @@ impl ServeConfig {
             let what = format!(
                 "{address} is reachable from other machines, and the nodes have no secret by which they know \
                  each other; make one with `openssl rand -hex 32 > peer-secret`, copy it to every node, \
-                 and write peer_secret_file = \"peer-secret\". Or say peer_port_unprotected = true if only \
+                 and write peer_secret_file = \"peer-secret\". Or set [peer_tls]. Or say peer_port_unprotected = true if only \
                  the nodes can reach that network"
             );
             found.push(Problem::of_key(key, what));

@@ -331,6 +331,41 @@ pub const KEYS: &[Key] = &[
         )
     },
     Key {
+        example: "\"peer-ca.pem\"",
+        range: "a file, relative to the working directory; all of [peer_tls] or nothing",
+        set: |c, v| text(v).map(|t| c.peer_ca_file = Some(PathBuf::from(t))),
+        get: |c| path_of(c.peer_ca_file.as_deref()),
+        ..key(
+            "peer_tls.ca_file",
+            &[
+                "The authorities that sign the certificates of nodes, in PEM. With it nodes speak only mutual TLS 1.3",
+                "to each other. All three files are read again when they change.",
+            ],
+        )
+    },
+    Key {
+        example: "\"peer.pem\"",
+        range: "a file, relative to the working directory; all of [peer_tls] or nothing",
+        set: |c, v| text(v).map(|t| c.peer_tls.certificate_file = Some(PathBuf::from(t))),
+        get: |c| path_of(c.peer_tls.certificate_file.as_deref()),
+        ..key(
+            "peer_tls.certificate_file",
+            &[
+                "This node's certificate, for servers and clients; it names the host of its peer_addr.",
+            ],
+        )
+    },
+    Key {
+        example: "\"peer-key.pem\"",
+        range: "a file, relative to the working directory; all of [peer_tls] or nothing",
+        set: |c, v| text(v).map(|t| c.peer_tls.key_file = Some(PathBuf::from(t))),
+        get: |c| path_of(c.peer_tls.key_file.as_deref()),
+        ..key(
+            "peer_tls.key_file",
+            &["The private key of that certificate, in PEM."],
+        )
+    },
+    Key {
         default: "\"50ms\"",
         range: "10ms to 10s, below half of raft.election_min",
         scope: Scope::Cluster,

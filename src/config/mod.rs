@@ -56,6 +56,10 @@ pub struct ServeConfig {
     pub api_hosts: Vec<String>,
     /// The certificate that clients are shown; without one the API speaks plain HTTP.
     pub tls: TlsConfig,
+    /// The certificate that other nodes are shown; without one they speak plain TCP.
+    pub peer_tls: TlsConfig,
+    /// The authorities that sign the certificates of nodes.
+    pub peer_ca_file: Option<PathBuf>,
     /// Where the node listens for other nodes; `None` for a node that is alone.
     pub peer_listen: Option<SocketAddr>,
     /// Every node of the cluster, this one included; empty for a node that is alone.
@@ -120,7 +124,7 @@ impl ClockMode {
     }
 }
 
-/// Certificate and key of the API, in PEM; both or none.
+/// Certificate and key, in PEM; both or none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsConfig {
     /// The certificate, and those between it and the authority that clients trust.
@@ -249,6 +253,8 @@ impl Default for ServeConfig {
             api_url: None,
             api_hosts: Vec::new(),
             tls: TlsConfig::default(),
+            peer_tls: TlsConfig::default(),
+            peer_ca_file: None,
             peer_listen: None,
             peers: Vec::new(),
             join: false,

@@ -207,10 +207,13 @@ fn nodes_on_several_machines_need_a_secret() {
             "peer_secret = \"0123456789abcdef0123456789abcdef\"",
             "peer_secret_file = \"peer-secret\"",
             "peer_port_unprotected = true",
+            "peer_tls = { ca_file = 'a', certificate_file = 'c', key_file = 'k' }",
         ] {
             assert_eq!(problems(&format!("{cure}\n{text}")), [""; 0], "{cure}");
         }
     }
+    let half = problems("peer_tls = { certificate_file = 'c', key_file = 'k' }");
+    assert!(half.join("").contains("peer_tls.ca_file: is missing"));
     let example = format!("peer_secret = {:?}", keys::EXAMPLE_SECRET);
     assert!(problems(&example).join("").contains("everybody knows"));
 }

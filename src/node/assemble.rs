@@ -13,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 
 use crate::config::{ClockMode, ServeConfig};
+use crate::node::certificates::Certificates;
 use crate::node::clock::ManualClock;
 use crate::node::http_calls::HttpCalls;
 use crate::node::kept_clock::BootClock;
@@ -24,7 +25,6 @@ use crate::node::{DataDir, NodeError, upkeep};
 use punctual_api::access::FirstToken;
 use punctual_api::forward::{self, Forwarded};
 use punctual_api::server;
-use punctual_api::tls::{CertificateFiles, Tls};
 use punctual_api::{Api, Parts};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, SystemClock, TokioRuntime};
@@ -69,10 +69,11 @@ pub(super) async fn serve(
     let (replica, unreadable) = open_state(&config, data, open_files)?;
     let clock = clock_of(&config, &replica);
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), Arc::clone(&clock)));
-    let (tls, _certificate) = tls_of(&config, &rt)?;
+    let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
+    let _following = tls.follow(&rt);
     let raft_rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(raft_handle.clone(), clock));
     let late = Arc::new(LateForwards::default());
-    let raft = start_raft(&config, data, &replica, &late, raft_rt, raft_handle).await?;
+    let raft = start_raft(&config, data, &replica, &late, &tls, (raft_rt, raft_handle)).await?;
     unreadable.ask(Arc::downgrade(&raft.node) as _);
     let settings = leader_settings(&config);
     let peers = MeasuredClocks::new(
@@ -101,7 +102,7 @@ pub(super) async fn serve(
         runtime: Arc::clone(&rt),
         zones: ZoneData::bundled(),
         free_bytes: Box::new(move || free_bytes(&data_path)),
-        tls: tls.clone(),
+        tls: tls.all(),
         config: api_config(&config, disk_reserve(&config, data.path())),
     });
     api.show(Arc::new(Console::default()));
@@ -114,7 +115,7 @@ pub(super) async fn serve(
     let told = calls.as_ref().map(HttpCalls::shutdown);
     let parts = (Arc::clone(&raft.node), Arc::clone(&api), Arc::clone(&rt));
     let stop = wind_down(signals, told, parts);
-    server::serve(api, (listener, tls), server_config(&config), stop).await;
+    server::serve(api, (listener, tls.clients), server_config(&config), stop).await;
     if let Some(calls) = calls {
         calls.ended().await;
     }
@@ -171,28 +172,6 @@ fn listening(
     listener.map_err(|source| NodeError::Listen { address, source })
 }
 
-/// What clients are to be shown; `None`: the API speaks plain HTTP.
-pub(super) fn certificate_files(config: &ServeConfig) -> Option<CertificateFiles> {
-    let tls = config.tls.clone();
-    let (certificate, key) = tls.certificate_file.zip(tls.key_file)?;
-    Some(CertificateFiles { certificate, key })
-}
-
-/// What clients are shown, and the task that follows its files.
-fn tls_of(
-    config: &ServeConfig,
-    rt: &Arc<dyn Runtime>,
-) -> Result<(Option<Arc<Tls>>, Option<AbortOnDrop>), NodeError> {
-    let Some(files) = certificate_files(config) else {
-        return Ok((None, None));
-    };
-    let opened = Tls::open(files);
-    let tls = Arc::new(opened.map_err(|why| NodeError::Config(format!("tls: {why}")))?);
-    let following = Arc::clone(&tls).follow(Arc::clone(rt));
-    let following = rt.spawn("certificate", Box::pin(following));
-    Ok((Some(tls), Some(following.into())))
-}
-
 fn open_state(
     config: &ServeConfig,
     data: &DataDir,
@@ -245,8 +224,8 @@ async fn start_raft(
     data: &DataDir,
     replica: &Arc<Replica>,
     late: &Arc<LateForwards>,
-    rt: Arc<dyn Runtime>,
-    handle: Handle,
+    tls: &Certificates,
+    (rt, handle): (Arc<dyn Runtime>, Handle),
 ) -> Result<Raft, NodeError> {
     let identity = Identity {
         cluster: config.cluster_name.clone(),
@@ -257,7 +236,7 @@ async fn start_raft(
         accept_loss(config, data, &replica.applied())?;
     }
     let log = RocksLog::open(data.path())?;
-    let presence = presence(config, data, replica, rt.as_ref())?;
+    let presence = presence(config, data, replica, tls, rt.as_ref())?;
     let transport = TcpTransport::new(presence.clone(), Arc::clone(&rt));
     let parts = NodeParts {
         id: config.node_id,
@@ -317,6 +296,7 @@ fn presence(
     config: &ServeConfig,
     data: &DataDir,
     replica: &Arc<Replica>,
+    tls: &Certificates,
     rt: &dyn Runtime,
 ) -> Result<Presence, NodeError> {
     let births = Arc::new(Births::open(data.path(), rt.random_u64())?);
@@ -331,6 +311,7 @@ fn presence(
         cluster: config.cluster_name.clone(),
         births,
         secrets: config.peer_secrets.clone(),
+        tls: tls.peers.clone().map(|tls| tls as _),
         standing: Arc::new(move || {
             let state = state.resident();
             Standing {

@@ -8,6 +8,7 @@
 //! 3. Stop order: not ready → leadership handed over → connections drained → Raft stopped → state flushed.
 
 mod assemble;
+mod certificates;
 mod clock;
 mod data_dir;
 mod http_calls;
@@ -24,8 +25,8 @@ pub use data_dir::{DataDir, DataDirError};
 pub use settings::own_address;
 
 use crate::config::{Problem, ServeConfig};
+use certificates::Certificates;
 use punctual_api::access::{Credential, FirstToken};
-use punctual_api::tls::Tls;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_store::log::identity::ClaimError;
@@ -125,17 +126,15 @@ fn given_token(config: &ServeConfig) -> Result<Option<String>, String> {
 pub fn wrong_files(config: &ServeConfig) -> Vec<Problem> {
     let token = given_token(config).err();
     let token = token.map(|why| Problem::of_key("admin_token_file", why));
-    let shown = assemble::certificate_files(config).map(Tls::open);
-    let shown = shown.and_then(Result::err);
-    let shown = shown.map(|why| Problem::of_key("tls.certificate_file", why));
+    let shown = Certificates::open(config).err();
     token.into_iter().chain(shown).collect()
 }
 
-/// Says that the certificate of a configuration runs out, if that is soon.
+/// Says which certificates of a configuration run out soon.
 #[must_use]
-pub fn certificate_warning(config: &ServeConfig, now: Timestamp) -> Option<String> {
-    let opened = assemble::certificate_files(config).map(Tls::open);
-    opened?.ok()?.warning(now)
+pub fn certificate_warnings(config: &ServeConfig, now: Timestamp) -> Vec<String> {
+    let all = Certificates::open(config).map_or(Vec::new(), |opened| opened.all());
+    all.iter().filter_map(|tls| tls.warning(now)).collect()
 }
 
 fn runtime(name: &'static str, threads: usize) -> Result<tokio::runtime::Runtime, NodeError> {

@@ -110,6 +110,9 @@ fn joining(config: &ServeConfig, new: u64) -> String {
             lines.push(format!("tls.{key}_file = {path:?}  # its own"));
         }
     }
+    for (key, file) in config.peer_tls_files() {
+        lines.extend(file.iter().map(|path| format!("{key} = {path:?}")));
+    }
     lines.push("join = true".to_owned());
     if config.insecure_no_auth {
         lines.push("insecure_no_auth = true".to_owned());

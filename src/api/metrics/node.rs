@@ -85,7 +85,7 @@ impl Api {
             let value = Value::Real(seconds(peer.ahead_ms(wall, now)));
             all.push(NodeMetric::ClockAhead.figure(&[&peer.node.to_string()], value));
         }
-        let ends_at = self.tls.as_ref().and_then(|tls| tls.ends_at());
+        let ends_at = self.tls.iter().filter_map(|tls| tls.ends_at()).min();
         if let Some(ends_at) = ends_at {
             let left = Value::Real(seconds(ends_at.millis() - wall.millis()));
             all.push(NodeMetric::CertificateLeft.figure(&[], left));

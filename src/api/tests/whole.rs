@@ -42,7 +42,7 @@ impl Nodes {
                 runtime,
                 zones: ZoneData::bundled(),
                 free_bytes: Box::new(|| None),
-                tls: None,
+                tls: Vec::new(),
                 config: ApiConfig {
                     node: node as u64,
                     cluster: "demo".to_owned(),

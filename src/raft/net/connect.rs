@@ -13,7 +13,6 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -22,7 +21,7 @@ use super::super::transport::{Lane, PeerError, PeerTransport};
 use super::frame::{Frame, IDLE, Kind, WRITES_MAX, body_max, write_all};
 use super::handshake::{self, Welcome};
 use super::presence::Presence;
-use super::secured;
+use super::stream::{Reading, Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 
 /// Longest wait for a connection, within the call's own deadline.
@@ -221,10 +220,14 @@ impl Shared {
 
 impl Shared {
     /// A connection that is welcome on the other side.
-    async fn open(&self, to: u64, lane: Lane, address: &str) -> Result<TcpStream, String> {
+    async fn open(&self, to: u64, lane: Lane, address: &str) -> Result<Stream, String> {
         let own = &self.presence;
-        let stream = TcpStream::connect(address).await.and_then(secured);
+        let stream = TcpStream::connect(address).await.and_then(plain);
         let mut stream = stream.map_err(|e| e.to_string())?;
+        if let Some(tls) = &own.tls {
+            let secured = tls.call(address, stream).await;
+            stream = secured.map_err(|error| tls_failed(&error))?;
+        }
         let nonce = [self.rt.random_u64(), self.rt.random_u64()];
         let hello = own.hello(to, lane, nonce);
         let answer = handshake::call(&mut stream, &hello, &own.secrets).await?;
@@ -243,8 +246,8 @@ impl Shared {
 }
 
 impl Connection {
-    fn start(stream: TcpStream, lane: Lane, rt: &dyn Runtime) -> Arc<Self> {
-        let (reader, writer) = stream.into_split();
+    fn start(stream: Stream, lane: Lane, rt: &dyn Runtime) -> Arc<Self> {
+        let (reader, writer) = stream.into_inner();
         let (queue, frames) = mpsc::channel(WRITES_MAX);
         let connection = Arc::new(Self {
             queue,
@@ -354,7 +357,7 @@ impl Drop for CallGuard<'_> {
     }
 }
 
-async fn read_answers(reader: OwnedReadHalf, lane: Lane, connection: std::sync::Weak<Connection>) {
+async fn read_answers(reader: Reading, lane: Lane, connection: std::sync::Weak<Connection>) {
     let mut reader = BufReader::with_capacity(64 * 1024, reader);
     loop {
         let frame = Frame::read(&mut reader, body_max(lane)).await;

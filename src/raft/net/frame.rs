@@ -138,6 +138,9 @@ where
                 return;
             }
         }
+        if !matches!(timeout(FRAME, stream.flush()).await, Ok(Ok(()))) {
+            return;
+        }
         // A large burst must not pin its buffer for the life of the connection.
         if bytes.capacity() > 1024 * 1024 {
             bytes = Vec::new();

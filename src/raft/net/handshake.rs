@@ -22,6 +22,8 @@ const MAGIC: [u8; 4] = *b"PNCT";
 const VERSIONS: RangeInclusive<u8> = 4..=4;
 /// Longest introduction, in bytes; a cluster's name is far shorter.
 const HELLO_MAX: usize = 1_024;
+/// How a listener that expects TLS begins its refusal; no [`Welcome`] may get this number.
+const TLS_ALERT: u8 = 21;
 /// Bytes of an [`Answer`].
 const ANSWER: usize = 34;
 
@@ -240,6 +242,11 @@ impl Answer {
     }
 }
 
+pub(super) async fn say<S: AsyncWrite + Unpin>(stream: &mut S, bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}
+
 /// The calling side: says `hello` and answers what the listener, proven, says to it.
 ///
 /// # Errors
@@ -254,10 +261,13 @@ where
 {
     let broken = |error: io::Error| format!("the handshake broke: {error}");
     let hello = hello.encode();
-    stream.write_all(&hello).await.map_err(broken)?;
+    say(stream, &hello).await.map_err(broken)?;
     let first = stream.read_u8().await.map_err(broken)?;
     if first == Welcome::Version as u8 {
         return Err(Welcome::Version.to_caller().to_owned());
+    }
+    if first == TLS_ALERT {
+        return Err("it has [peer_tls], and this node has not".to_owned());
     }
     let mut said = vec![first];
     said.resize(ANSWER, 0);
@@ -269,7 +279,7 @@ where
         .shared(Side::Listener, &[&hello, &said], &proofs)
         .ok_or("it has another peer_secret than this node, or only one of the two has any")?;
     let proof = secret.prove(Side::Caller, &[&hello, &said]);
-    stream.write_all(&proof).await.map_err(broken)?;
+    say(stream, &proof).await.map_err(broken)?;
     let answer = Answer::decode(&said).map_err(|fault| fault.to_string())?;
     if answer.welcome == Welcome::Ok && !VERSIONS.contains(&answer.version) {
         let version = answer.version;
@@ -334,7 +344,7 @@ impl Call {
         let said = out.clone();
         out.extend(proofs.concat());
         let mut proof = [0; PROOF];
-        stream.write_all(&out).await.is_ok()
+        say(stream, &out).await.is_ok()
             && stream.read_exact(&mut proof).await.is_ok()
             && secrets
                 .shared(Side::Caller, &[&self.said, &said], &proof)

@@ -6,20 +6,21 @@
 //! 3. The memory of requests is bounded, for all connections of a lane together and for each.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
 use super::super::transport::{Lane, PeerHandler};
 use super::frame::{FRAME, Frame, Head, IDLE, Kind, WRITES_MAX, body_max, write_all};
-use super::handshake::{Call, Hello, Welcome};
+use super::handshake::{Call, Hello, Welcome, say};
 use super::presence::Presence;
-use super::secured;
+use super::stream::{Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime, TaskHandle};
 
 /// Most connections at once: four lanes from each of a few nodes, with room for reconnects.
@@ -112,10 +113,12 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
 
 async fn serve(stream: TcpStream, listener: &Listener, _permit: OwnedSemaphorePermit) {
     let parts = &listener.parts;
-    let Ok(mut stream) = secured(stream) else {
-        return;
+    let shaking = async {
+        let mut stream = secured(stream, &parts.presence).await?;
+        let hello = let_in(&mut stream, parts).await?;
+        Some((stream, hello))
     };
-    let Ok(Some(hello)) = timeout(HANDSHAKE, let_in(&mut stream, parts)).await else {
+    let Ok(Some((stream, hello))) = timeout(HANDSHAKE, shaking).await else {
         return;
     };
     let Some(lane) = listener.kib.get(&hello.lane) else {
@@ -129,15 +132,31 @@ async fn serve(stream: TcpStream, listener: &Listener, _permit: OwnedSemaphorePe
     }
 }
 
+async fn secured(socket: TcpStream, own: &Presence) -> Option<Stream> {
+    let from = socket.peer_addr().ok()?;
+    let stream = plain(socket).ok()?;
+    let Some(tls) = &own.tls else {
+        return Some(stream);
+    };
+    let secured = tls.answer(stream).await;
+    // Who only looks whether the port is open is not worth a line.
+    if let Err(error) = &secured
+        && error.kind() == ErrorKind::InvalidData
+    {
+        tracing::warn!(%from, "refused a peer connection: {}", tls_failed(error));
+    }
+    secured.ok()
+}
+
 /// The handshake. What comes of a refusal is the caller's affair: whatever it says, this node goes on.
-async fn let_in(stream: &mut TcpStream, parts: &ListenParts) -> Option<Hello> {
+async fn let_in(stream: &mut Stream, parts: &ListenParts) -> Option<Hello> {
     let own = &parts.presence;
     let call = match Call::receive(stream).await {
         Ok(call) => call,
         Err(why) => {
             let why = why?;
             tracing::warn!("refused a peer connection: {}", why.to_listener());
-            let _caller_gone = stream.write_all(&[why as u8]).await;
+            let _caller_gone = say(stream, &[why as u8]).await;
             return None;
         }
     };
@@ -190,13 +209,8 @@ where
     }
 }
 
-async fn requests(
-    stream: TcpStream,
-    hello: &Hello,
-    parts: &ListenParts,
-    room: &[Arc<Semaphore>; 2],
-) {
-    let (reader, writer) = stream.into_split();
+async fn requests(stream: Stream, hello: &Hello, parts: &ListenParts, room: &[Arc<Semaphore>; 2]) {
+    let (reader, writer) = stream.into_inner();
     let (queue, frames) = mpsc::channel(WRITES_MAX);
     let writing = parts
         .rt
@@ -247,6 +261,7 @@ async fn requests(
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use tokio::io::AsyncWriteExt;
     use tokio::time::Instant;
 
     use super::*;

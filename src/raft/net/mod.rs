@@ -25,12 +25,8 @@
 //! A proof is HMAC-SHA256 over the side that makes it and the bytes of steps 1 and 2. Then frames go both ways: `len u32 |
 //! kind u8 | call u64 | body` (`len` counts what follows it).
 //!
-//! Nothing is encrypted, and what follows the handshake is not signed: who can read or change packets between the nodes is
-//! kept out by the network until there is mutual TLS.
-
-use std::io;
-
-use tokio::net::TcpStream;
+//! With [`PeerTls`] all of this is inside mutual TLS. Without it nothing is encrypted, and what follows the handshake is not
+//! signed: the network must keep out who could read or change packets.
 
 mod connect;
 mod frame;
@@ -38,17 +34,13 @@ mod handshake;
 mod listen;
 mod presence;
 mod secret;
+mod stream;
 
 pub use connect::TcpTransport;
 pub use listen::{CONNECTIONS_MAX, ListenParts, listen};
 pub use presence::{OnRefused, Presence, Refusal, Refusals, Standing, introduce};
 pub use secret::PeerSecrets;
-
-/// Every connection passes here on both sides before its first byte: the place of TLS.
-fn secured(stream: TcpStream) -> io::Result<TcpStream> {
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
+pub use stream::{PeerTls, Stream, stream_of};
 
 #[cfg(test)]
 mod tests;

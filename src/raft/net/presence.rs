@@ -6,7 +6,7 @@
 //!    addresses, refuse it for good.
 //! 2. The birth of a node is noted only when that node is a member. Removed is who was one, in an earlier list than this
 //!    node's present one; not who is missing from it.
-//! 3. Without a secret, a node that has members takes calls only from them and from nodes that name its cluster.
+//! 3. Without a secret or TLS, a node that has members takes calls only from them and from nodes that name its cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -21,6 +21,7 @@ use super::super::{Consensus, NodeAddress};
 use super::TcpTransport;
 use super::handshake::{Answer, Call, Hello, Welcome};
 use super::secret::PeerSecrets;
+use super::stream::PeerTls;
 use punctual_base::record;
 use punctual_base::rt::{Runtime, TaskHandle, blocking};
 use punctual_state::machine::Applied;
@@ -94,6 +95,8 @@ pub struct Presence {
     pub births: Arc<Births>,
     /// What its cluster knows and strangers do not.
     pub secrets: PeerSecrets,
+    /// `None`: plain TCP.
+    pub tls: Option<Arc<dyn PeerTls>>,
     /// What it knows of its cluster now.
     pub standing: Arc<dyn Fn() -> Standing + Send + Sync>,
     /// Who refuses it; empty at first.
@@ -141,7 +144,8 @@ impl Presence {
         }
         // First whether the caller counts at all: what this node's log advises must not be up to strangers.
         let waits = own == 0 && now.members.is_empty() && now.members_at.is_none();
-        if !(waits || named || self.secrets.are_set() || now.members.contains(&hello.from)) {
+        let has_to_prove = self.secrets.are_set() || self.tls.is_some();
+        if !(waits || named || has_to_prove || now.members.contains(&hello.from)) {
             return Welcome::Unknown;
         }
         let known = self.births.of(hello.from);

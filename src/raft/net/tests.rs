@@ -81,6 +81,7 @@ fn presence(cluster: &str, id: u64, birth: u64, told: &Arc<AtomicUsize>) -> Pres
         cluster: cluster.into(),
         births: Arc::new(Births::in_memory(birth)),
         secrets: PeerSecrets::default(),
+        tls: None,
         standing: know(standing()),
         refusals: Refusals::default(),
         on_refused: tell,

@@ -135,6 +135,7 @@ impl Cluster {
         let log = MemLog::open(&machines.disk, Arc::new(InstantSync));
         let (standing, founders) = (Arc::clone(&machine), self.members.keys().copied().collect());
         let presence = Presence {
+            tls: None,
             id,
             cluster: "loopback".into(),
             births: Arc::new(Births::in_memory(id)),

@@ -1,0 +1,56 @@
+//! What this node shows to clients and to other nodes.
+//!
+//! Callers: `node`, at a start and when a configuration is checked.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::config::{Problem, ServeConfig, TlsConfig};
+use punctual_api::tls::{CertificateFiles, Tls};
+use punctual_base::rt::{AbortOnDrop, Runtime};
+
+/// `None`: that port speaks no TLS.
+pub(super) struct Certificates {
+    pub(super) clients: Option<Arc<Tls>>,
+    pub(super) peers: Option<Arc<Tls>>,
+}
+
+impl Certificates {
+    pub(super) fn open(config: &ServeConfig) -> Result<Self, Problem> {
+        let authority = config.peer_ca_file.clone();
+        Ok(Self {
+            clients: open("tls.certificate_file", &config.tls, None)?,
+            peers: open("peer_tls.certificate_file", &config.peer_tls, authority)?,
+        })
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Tls>> {
+        self.clients.iter().chain(&self.peers).cloned().collect()
+    }
+
+    /// Takes new files for as long as the answer is kept.
+    pub(super) fn follow(&self, rt: &Arc<dyn Runtime>) -> Vec<AbortOnDrop> {
+        let follow = |tls: Arc<Tls>| rt.spawn("certificate", Box::pin(tls.follow(Arc::clone(rt))));
+        self.all()
+            .into_iter()
+            .map(|tls| follow(tls).into())
+            .collect()
+    }
+}
+
+fn open(
+    name: &str,
+    own: &TlsConfig,
+    authority: Option<PathBuf>,
+) -> Result<Option<Arc<Tls>>, Problem> {
+    let Some((certificate, key)) = own.certificate_file.clone().zip(own.key_file.clone()) else {
+        return Ok(None);
+    };
+    let opened = Tls::open(CertificateFiles {
+        certificate,
+        key,
+        authority,
+    });
+    let tls = opened.map_err(|why| Problem::of_key(name, why))?;
+    Ok(Some(Arc::new(tls)))
+}
