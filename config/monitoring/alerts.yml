@@ -85,6 +85,12 @@ groups:
         annotations:
           summary: "The clock of node {{ $labels.node }} is {{ $value | humanizeDuration }} off"
           description: Look at time synchronisation on the node that differs from the others.
+      - alert: PunctualStatesDiffer
+        expr: max by (instance, node) (punctual_peer_state_differs) > 0
+        labels: { severity: page }
+        annotations:
+          summary: "Node {{ $labels.node }} and {{ $labels.instance }} hold different states"
+          description: Replace the node that stops; its log says how.
       - alert: PunctualCertificateRunsOut
         expr: min by (instance) (punctual_certificate_left_seconds) < 14 * 86400
         labels: { severity: ticket }

@@ -152,3 +152,45 @@ async fn a_lone_node_without_its_log_goes_on_from_its_state_when_told_to() {
     cluster.ready(WIDE).await.expect("ready without the flag");
     assert_kept(&api, 0, "new", 5).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_state_differed_does_not_start_again() {
+    let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
+    cluster.kill(0);
+    fs::write(cluster.data_dir(0).join("diverged"), "at log index 7").expect("written");
+    cluster.spawn(0).expect("a process");
+    assert_ne!(cluster.exited(0, WIDE).await.expect("it does not start"), 0);
+    assert!(cluster.log_has(0, "from starting: at log index 7"));
+}
+
+async fn stop(cluster: &mut Cluster, i: usize) {
+    cluster.signal(i, "TERM").expect("a signal");
+    cluster.exited(i, WIDE).await.expect("a stop");
+}
+
+/// Exit code and output of `store verify --peer`.
+fn compared(own: &Path, peer: &Path) -> (i32, String) {
+    let (own, peer) = (own.to_string_lossy(), peer.to_string_lossy());
+    let ran = Cluster::run(&["store", "verify", "--data-dir", &own, "--peer", &peer]);
+    let (code, out, errors) = ran.expect("it runs");
+    (code, out + &errors)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_that_stopped_at_different_entries_compare_as_equal() {
+    let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
+    let api = cluster.api().expect("a client");
+    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let early = (leader + 1) % 3;
+    write(&api, "before", 5).await;
+    stop(&mut cluster, early).await;
+    write(&api, "after", 5).await;
+    stop(&mut cluster, leader).await;
+    for (own, peer) in [(early, leader), (leader, early)] {
+        let (code, said) = compared(&cluster.data_dir(own), &cluster.data_dir(peer));
+        assert!(
+            code == 0 && said.contains("compared with the peer"),
+            "{said}"
+        );
+    }
+}

@@ -52,6 +52,9 @@ punctual_leader::metrics! {
         ClockAhead: Gauge "peer_clock_ahead_seconds" Seconds ["node"]
             "How far a member's wall clock is ahead of this node's, when measured last; negative: behind."
             => "Page above 0.5 s either way (`max_clock_skew`): look at time synchronisation on the node that differs from the others.";
+        StateDiffers: Gauge "peer_state_differs" Count ["node"]
+            "1 if a digest of a member's state is not this node's; absent while they have none of the same log index."
+            => "Page at 1: replace the node that stops. If none does, there is no majority for either state.";
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
             "Until the first certificate that clients or other nodes are shown runs out; negative: it has. Absent without `[tls]` and `[peer_tls]`."
             => "Page below 1,209,600 (two weeks): put a new certificate in its place; the node takes it without a restart.";

@@ -24,6 +24,9 @@ pub enum Fault {
     /// what does.
     #[error("{0}")]
     Lost(String),
+    /// This node's state is not that of the majority. It must not start again; the text says what to do.
+    #[error("{0}")]
+    Diverged(String),
     /// Bytes carry a kind or version that this build does not know; they are kept, never dropped.
     #[error("unknown format: {0}; a newer build wrote it: upgrade this node")]
     UnknownFormat(String),

@@ -1,6 +1,6 @@
 //! `punctual store …`: offline work on a node's data.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use serde_json::json;
@@ -9,8 +9,10 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use crate::node::DataDir;
-use punctual_rocks::log::survey;
+use punctual_base::fault::Fault;
+use punctual_rocks::log::{RocksLog, survey};
 use punctual_rocks::{RocksMemory, RocksStore};
+use punctual_state::digest::compare::compare;
 use punctual_state::verify::{Problem, Report, verify};
 use punctual_store::StateStore;
 use punctual_store::log::LogStatus;
@@ -19,6 +21,10 @@ use punctual_store::log::LogStatus;
 const CACHE_BYTES: usize = 64 << 20;
 /// Nothing is written.
 const MEMTABLE_BYTES: usize = 8 << 20;
+/// Rows that are listed; more are counted.
+const DIFFERENCES_MAX: usize = 100;
+const TOO_FAR_APART: &str = "the two cannot be compared: the log between their states is purged, or longer than 256 MiB; \
+                             stop the nodes closer together";
 
 /// Verbs of `store`.
 #[derive(Debug, Subcommand)]
@@ -29,19 +35,23 @@ pub(super) enum Verb {
         /// The node's data directory.
         #[arg(long, value_name = "DIR", default_value = "./punctual-data")]
         data_dir: PathBuf,
+        /// Also compare every row with the data directory of another stopped node, or a copy of it.
+        #[arg(long, value_name = "DIR")]
+        peer: Option<PathBuf>,
     },
 }
 
 pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
-    let Verb::Verify { data_dir } = verb;
-    if !data_dir.join("state").is_dir() {
-        return Err(Failure::usage(format!(
-            "{}: holds no store of a node; give its data_dir to --data-dir",
-            data_dir.display()
-        )));
+    let Verb::Verify { data_dir, peer } = verb;
+    let own = lock(data_dir, "--data-dir")?;
+    let peer = peer.as_deref().map(|dir| lock(dir, "--peer")).transpose()?;
+    let failed = |fault: Fault| Failure::other(fault.to_string());
+    let (mut report, log) = check(own.path()).map_err(failed)?;
+    if let Some(peer) = peer {
+        let index = compare_with(own.path(), peer.path(), &mut report).map_err(failed)?;
+        let index = index.ok_or_else(|| Failure::other(TOO_FAR_APART))?;
+        output.note(&format!("compared with the peer at log index {index}"));
     }
-    let lock = DataDir::lock(data_dir).map_err(|e| Failure::other(e.to_string()))?;
-    let (report, log) = check(lock.path()).map_err(|e| Failure::other(e.to_string()))?;
     let replay = Replay::of(log.as_ref(), report.applied);
     show(&report, &replay, output);
     Ok(match report.is_sound() && !replay.has_gap {
@@ -50,10 +60,43 @@ pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
     })
 }
 
-fn check(
-    data_dir: &std::path::Path,
-) -> Result<(Report, Option<LogStatus>), punctual_base::fault::Fault> {
-    let store = RocksStore::open(data_dir, &RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES))?;
+fn lock(data_dir: &Path, flag: &str) -> Result<DataDir, Failure> {
+    if !data_dir.join("state").is_dir() {
+        return Err(Failure::usage(format!(
+            "{}: holds no store of a node; give its data_dir to {flag}",
+            data_dir.display()
+        )));
+    }
+    DataDir::lock(data_dir).map_err(|e| Failure::other(e.to_string()))
+}
+
+fn open(data_dir: &Path) -> Result<RocksStore, Fault> {
+    RocksStore::open(data_dir, &RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES))
+}
+
+/// Each row that differs is a problem.
+fn compare_with(own: &Path, peer: &Path, report: &mut Report) -> Result<Option<u64>, Fault> {
+    let (stores, logs) = (
+        (open(own)?, open(peer)?),
+        (RocksLog::open(own)?, RocksLog::open(peer)?),
+    );
+    compare(
+        (stores.0.snapshot(), &logs.0),
+        (stores.1.snapshot(), &logs.1),
+        |family, key, how| {
+            report.problem_count += 1;
+            if report.problems.len() < DIFFERENCES_MAX {
+                report.problems.push(Problem {
+                    object: format!("{} {}", family.name(), key.escape_ascii()),
+                    what: how.to_owned(),
+                });
+            }
+        },
+    )
+}
+
+fn check(data_dir: &Path) -> Result<(Report, Option<LogStatus>), Fault> {
+    let store = open(data_dir)?;
     let mut report = verify(store.snapshot().as_ref())?;
     // A damaged log says nothing against the state beside it.
     let log = survey(data_dir).unwrap_or_else(|fault| {

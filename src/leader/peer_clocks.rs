@@ -98,6 +98,7 @@ mod tests {
     /// Measurements of this moment: (how far ahead, age).
     fn measured(clocks: &[(i64, u64)]) -> Vec<PeerClock> {
         let one = |(node, (ahead, age)): (u64, &(i64, u64))| PeerClock {
+            differs: None,
             node,
             wall: Timestamp::from_millis(
                 1_800_000_000_000 + ahead - i64::try_from(*age).expect("small"),

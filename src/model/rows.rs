@@ -6,6 +6,7 @@
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::command::outcome;
+use punctual_base::record::{self, Format};
 
 /// A type with a number in the format.
 pub trait Stored: Serialize + DeserializeOwned {
@@ -22,6 +23,14 @@ macro_rules! stored {
             const KIND: u16 = $kind;
             const VERSION: u8 = $version;
         })*
+
+        /// Appends `body`, a row of `kind`, as it would be written now. `None`: it cannot be read.
+        pub fn rewrite(kind: u16, format: Format, body: &[u8], out: &mut Vec<u8>) -> Option<()> {
+            match kind {
+                $($kind => record::encode(&record::decode::<$type>(format, body).ok()?, out).ok().map(drop),)*
+                _ => None,
+            }
+        }
 
         /// Every stored (kind, version), for `STORAGE.md` and the golden tests.
         pub const KINDS: &[(u16, u8, &str)] = &[$(($kind, $version, stringify!($type))),*];

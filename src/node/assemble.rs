@@ -19,7 +19,7 @@ use crate::node::http_calls::HttpCalls;
 use crate::node::kept_clock::BootClock;
 use crate::node::resources::{disk_reserve, free_bytes};
 use crate::node::settings::{api_config, leader_settings, members, raft_settings, server_config};
-use crate::node::stop::{Signals, end_process, end_process_refused};
+use crate::node::stop::{Signals, end_process, end_process_refused, raft_hook};
 use crate::node::unreadable::Unreadable;
 use crate::node::{DataDir, NodeError, upkeep};
 use punctual_api::access::FirstToken;
@@ -248,7 +248,7 @@ async fn start_raft(
         transport: Arc::new(transport.clone()),
         forwards: Arc::clone(late) as Arc<dyn ForwardHandler>,
         rt: Arc::clone(&rt),
-        on_stop: Arc::new(|fault| end_process(fault)),
+        on_stop: raft_hook(data.path().to_owned()),
     };
     let members = members(config);
     let (join, id) = (config.join, config.node_id);

@@ -81,6 +81,7 @@ pub fn run(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
     config.bounds.connections_max = files.connections;
     resources::check_memory(&config);
     let data = DataDir::lock(&config.data_dir)?;
+    punctual_store::log::diverged::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     let raft_threads = runtime("raft", threads.clamp(2, 4))?;
     let api_threads = runtime("api", threads.clamp(2, 8))?;

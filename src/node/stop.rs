@@ -3,12 +3,17 @@
 //! Callers: `node`. A panic anywhere ends the process, because tokio would only end the task and leave a node that
 //! looks alive.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::ServeConfig;
 use crate::node::NodeError;
 use punctual_base::fault::Fault;
+use punctual_raft::StopHook;
 use punctual_raft::net::Refusal;
+use punctual_store::log::diverged;
 
 /// Exit status after a fault or a panic.
 const FAULT_STATUS: i32 = 70;
@@ -26,13 +31,25 @@ pub(super) fn end_process_on_panic() {
 pub(super) fn end_process(fault: &Fault) -> ! {
     match fault {
         // The text says what to do, and starting again is not it.
-        Fault::Lost(what) => tracing::error!("this node stops: {what}"),
+        Fault::Lost(what) | Fault::Diverged(what) => tracing::error!("this node stops: {what}"),
         _ => tracing::error!(
             %fault,
             "this node stops: going on could lose data. Start it again; if this repeats, see the text above"
         ),
     }
     std::process::exit(FAULT_STATUS)
+}
+
+/// Ends the process when Raft says so; for good, if the state in `directory` is wrong.
+pub(super) fn raft_hook(directory: PathBuf) -> StopHook {
+    Arc::new(move |fault| {
+        if let Fault::Diverged(why) = fault
+            && let Err(fault) = diverged::note(&directory, why)
+        {
+            tracing::error!(%fault, "do not start this node again");
+        }
+        end_process(fault)
+    })
 }
 
 /// Ends the process because the other members, `by` among them, refuse this node for good. Says what to do instead.

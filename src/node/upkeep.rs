@@ -1,7 +1,7 @@
 //! Keeps the state durable and the disk small.
 //!
 //! Purpose: flush the state store by age and by work done, so that a restart replays little and the log can be purged;
-//! drop whole files below flushed watermarks. Callers: `node` starts it on every node.
+//! drop whole files below flushed watermarks; read for digests. Callers: `node` starts it on every node.
 //! Bounds: at most [`FLUSH_AFTER`] or [`FLUSH_COMMANDS`] commands are replayed after a crash (the store itself flushes
 //! when its memory budget is full).
 
@@ -13,13 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, blocking};
-use punctual_base::time::Timestamp;
-use punctual_model::due::Level;
-use punctual_model::retention::RetentionClass;
+use punctual_state::digest::below_watermarks;
 use punctual_state::machine::Machine;
 use punctual_state::replica::Replica;
-use punctual_store::keys::{history_bucket, idempotency_bucket_start};
-use punctual_store::{Family, KeyRange, due};
 
 /// Age of unflushed work at which it is flushed.
 pub(super) const FLUSH_AFTER: Duration = Duration::from_secs(10);
@@ -28,6 +24,8 @@ pub(super) const FLUSH_COMMANDS: u64 = 200_000;
 /// How often files below watermarks are looked for.
 const DISCARD_EVERY: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Read for a digest at each look.
+const DIGEST_BYTES: usize = 4 << 20;
 
 /// What to do with a fault: production ends the process.
 pub(super) type OnFault = Arc<dyn Fn(&Fault) + Send + Sync>;
@@ -53,7 +51,11 @@ pub(super) fn keep(
             } else if waiting == 0 {
                 flushed_at = Instant::now();
             }
-            if discarded_at.elapsed() >= DISCARD_EVERY {
+            if replica.digests.is_reading() {
+                let store = Arc::clone(&replica);
+                // What follows from a failed read is decided in one place, `unreadable`, which has heard of it.
+                let _heard = blocking(rt.as_ref(), move || store.digests.step(DIGEST_BYTES)).await;
+            } else if discarded_at.elapsed() >= DISCARD_EVERY {
                 let store = Arc::clone(&replica);
                 let done = blocking(rt.as_ref(), move || discard(&store)).await;
                 report(done, &on_fault);
@@ -73,28 +75,13 @@ fn report(done: Option<Result<(), Fault>>, on_fault: &OnFault) {
 /// could be lost, and with it the reason why the rows are absent.
 fn discard(replica: &Replica) -> Result<(), Fault> {
     let cluster = replica.resident().cluster.clone();
+    // Asked second: an image that is taken from here on has these watermarks, or higher ones.
+    if replica.digests.is_reading() {
+        return Ok(());
+    }
     replica.flush()?;
-    for level in Level::ALL {
-        let from = cluster
-            .due_from
-            .get(level.index())
-            .copied()
-            .unwrap_or(Timestamp::MIN);
-        let range = KeyRange::new(Vec::new(), due::bucket_start(level.bucket(from)));
-        replica.store().discard_files(due::family(level), &range)?;
+    for (family, range) in below_watermarks(&cluster) {
+        replica.store().discard_files(family, &range)?;
     }
-    for class in RetentionClass::all() {
-        let from = cluster
-            .history_from
-            .get(usize::from(class.0))
-            .copied()
-            .unwrap_or(0);
-        let range = KeyRange::new(history_bucket(class, 0), history_bucket(class, from));
-        replica.store().discard_files(Family::History, &range)?;
-    }
-    let range = KeyRange::new(
-        idempotency_bucket_start(0),
-        idempotency_bucket_start(cluster.idempotency_from),
-    );
-    replica.store().discard_files(Family::Keys, &range)
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! What the other nodes say of themselves: their wall clocks, and the feature level that they read.
+//! What the other nodes say of themselves: their wall clocks, the feature level that they read, digests of their state.
 //!
 //! Purpose: ask every other member once a second and keep the last answers, as evidence for the leader's clock and for
 //! raising the cluster's feature level, and as figures for operators. Callers: [`super::node`](super) starts it; read through
@@ -14,12 +14,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::NodeAddress;
+use super::divergence;
 use super::message::{Reply, Request};
 use super::node::Shared;
 use super::runtime::NodeRuntime;
 use super::transport::Lane;
 use punctual_base::rt::TaskHandle;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_state::digest::Digest;
 
 /// Pause between rounds.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -39,6 +41,8 @@ pub struct PeerClock {
     pub uncertainty: Millis,
     /// The highest feature level that it reads.
     pub reads: u16,
+    /// Whether its state is another one than this node's; `None`: they have no digest of the same place.
+    pub differs: Option<bool>,
 }
 
 impl PeerClock {
@@ -69,7 +73,17 @@ impl Clocks {
     fn keep(&self, members: &BTreeMap<u64, NodeAddress>, measured: Vec<PeerClock>) {
         let mut table = self.0.lock();
         table.retain(|node, _| members.contains_key(node));
-        table.extend(measured.into_iter().map(|clock| (clock.node, clock)));
+        for said in measured {
+            let before = table
+                .insert(said.node, said)
+                .and_then(|before| before.differs);
+            if said.differs == Some(true) && before != Some(true) {
+                tracing::error!(
+                    node = said.node,
+                    "its state differs from this node's: replace the one that stops, or compare them with `punctual store verify --peer`"
+                );
+            }
+        }
     }
 }
 
@@ -104,9 +118,15 @@ async fn round<R: NodeRuntime>(shared: &Shared<R>) {
     let others = others(shared);
     let asked = others.iter().map(|(id, address)| ask(shared, *id, address));
     let answers = futures::future::join_all(asked).await;
-    shared
-        .clocks
-        .keep(&others, answers.into_iter().flatten().collect());
+    let answers = answers.into_iter().flatten();
+    let (clocks, digests) = answers
+        .map(|(clock, digests)| (clock, (clock.node, digests)))
+        .unzip();
+    shared.clocks.keep(&others, clocks);
+    let voters = shared.status().members.voters;
+    if let Err(fault) = divergence::check(&shared.machine.digests(), &digests, &voters) {
+        shared.stop.because(&fault);
+    }
 }
 
 /// Says once when a clock goes off, and once when it is right again. `off`: those told of.
@@ -137,7 +157,7 @@ pub(super) async fn ask<R: NodeRuntime>(
     shared: &Shared<R>,
     node: u64,
     address: &NodeAddress,
-) -> Option<PeerClock> {
+) -> Option<(PeerClock, Vec<Digest>)> {
     let clock = shared.rt.clock();
     let sent = clock.monotonic();
     let request = Request::Clock.encode();
@@ -150,6 +170,7 @@ pub(super) async fn ask<R: NodeRuntime>(
         reads,
         own,
         yours,
+        digests,
     } = reply
     else {
         return None;
@@ -157,14 +178,16 @@ pub(super) async fn ask<R: NodeRuntime>(
     shared.remembered.note(node, own);
     super::recall::check(shared, node, yours);
     let took = clock.monotonic().0.saturating_sub(sent.0);
-    Some(PeerClock {
+    let measured = PeerClock {
         node,
         wall: Timestamp::from_millis(wall),
         at: Millis(sent.0.saturating_add(took / 2)),
         // Half the way there and back, and what whole milliseconds cut off.
         uncertainty: Millis(took / 2 + 1),
         reads,
-    })
+        differs: divergence::differs(&shared.machine.digests(), &digests),
+    };
+    Some((measured, digests))
 }
 
 #[cfg(test)]
@@ -179,6 +202,7 @@ mod tests {
             at: Millis(500),
             uncertainty: Millis(1),
             reads: 1,
+            differs: None,
         };
         let at = |wall, now| measured.ahead_ms(Timestamp::from_millis(wall), Millis(now));
         assert_eq!(at(1_000_000, 500), 0);
@@ -196,6 +220,7 @@ mod tests {
             at: Millis(0),
             uncertainty: Millis(0),
             reads: 1,
+            differs: None,
         };
         let of = |ids: &[u64]| ids.iter().map(|id| (*id, NodeAddress::default())).collect();
         let table = Clocks::default();

@@ -34,6 +34,7 @@ mod changes;
 mod clocks;
 mod consensus;
 mod detector;
+mod divergence;
 mod incoming;
 mod log;
 mod loss;

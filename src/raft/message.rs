@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use punctual_base::fault::Fault;
 use punctual_base::record::{self, Format};
+use punctual_state::digest::Digest;
 use punctual_store::log::witness::Witnessed;
 use punctual_store::log::{LogRecord, LogVote, Position};
 
@@ -105,6 +106,8 @@ pub(super) enum Reply {
         own: Witnessed,
         /// The most that it remembers of the log of who asks.
         yours: Witnessed,
+        /// Of its state, lately.
+        digests: Vec<Digest>,
     },
     /// The node could not answer.
     Failed(String),

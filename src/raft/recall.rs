@@ -122,7 +122,7 @@ async fn ask_all<R: NodeRuntime>(shared: &Shared<R>) {
     let mut silent = clocks::others(shared);
     loop {
         let asked = silent.iter().map(|(id, at)| clocks::ask(shared, *id, at));
-        for answer in futures::future::join_all(asked).await.into_iter().flatten() {
+        for (answer, _) in futures::future::join_all(asked).await.into_iter().flatten() {
             silent.remove(&answer.node);
         }
         if silent.is_empty() {

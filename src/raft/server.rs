@@ -168,6 +168,7 @@ fn clock<R: NodeRuntime>(shared: &Shared<R>, from: u64) -> Reply {
         reads: record::level(),
         own: recall::own(shared),
         yours: recall::of(shared, from),
+        digests: shared.machine.digests(),
     }
 }
 

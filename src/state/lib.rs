@@ -19,6 +19,7 @@ pub mod apply;
 pub mod backup;
 pub mod brakes;
 pub mod context;
+pub mod digest;
 pub mod gates;
 pub mod held;
 pub mod history;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::digest::Digest;
 use punctual_base::fault::Fault;
 use punctual_store::log::{LogRecord, Position};
 use punctual_store::{Checkpoint, Staging};
@@ -50,6 +51,11 @@ pub trait Machine: Send + Sync + 'static {
     /// # Errors
     /// Any [`Fault`].
     fn checkpoint(&self) -> Result<(Applied, Arc<dyn Checkpoint>), Fault>;
+
+    /// The latest digests, for other nodes to compare theirs with. From any task; never blocks.
+    fn digests(&self) -> Vec<Digest> {
+        Vec::new()
+    }
 
     /// A place to receive an image.
     ///

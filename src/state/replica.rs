@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use crate::apply::apply_batch;
+use crate::digest::{Digest, Digests};
 use crate::held::Held;
 use crate::machine::{Applied, EntryAnswer, Machine};
 use crate::reader::Reader;
@@ -21,7 +22,6 @@ use crate::resident::{Resident, encode_membership};
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
-use punctual_model::cluster::AppliedRow;
 use punctual_model::command::codec;
 use punctual_model::command::outcome::{Effect, Outcome};
 use punctual_store::log::{LogBody, LogRecord, Position};
@@ -65,6 +65,8 @@ pub struct Replica {
     sink: RwLock<Arc<dyn EffectSink>>,
     durable: AtomicU64,
     unflushed_commands: AtomicU64,
+    /// Whoever runs the node calls [`Digests::step`].
+    pub digests: Digests,
 }
 
 impl Replica {
@@ -81,6 +83,7 @@ impl Replica {
             sink: RwLock::new(Arc::new(NoEffects)),
             durable: AtomicU64::new(durable),
             unflushed_commands: AtomicU64::new(0),
+            digests: Digests::default(),
         })
     }
 
@@ -148,19 +151,8 @@ impl Replica {
     ) -> Result<EntryAnswer, Fault> {
         let mut resident = self.resident.write();
         check_order(&resident, position)?;
-        let row = AppliedRow {
-            position: Some(position),
-            now: resident.applied.now,
-        };
-        let mut writes = WriteBatch::default();
-        if let Some(bytes) = membership {
-            let value = encode_membership(position, &bytes);
-            writes.put(Family::Meta, keys::MEMBERSHIP.to_vec(), value);
-            resident.membership = Some((position, bytes));
-        }
-        writes.put(Family::Meta, keys::APPLIED.to_vec(), value::encode(&row)?);
-        self.store.write(writes)?;
-        resident.applied = row;
+        self.store
+            .write(bare_entry(&mut resident, position, membership)?)?;
         Ok(None)
     }
 
@@ -169,8 +161,10 @@ impl Replica {
         let mut resident = self.resident.write();
         check_order(&resident, position)?;
         let base = self.store.as_ref() as &dyn View;
+        let before = resident.applied.now;
         let applied = apply_batch(&mut resident, base, position, &batch)?;
         self.store.write(applied.writes)?;
+        self.digests.mark(before, &resident, self.store.as_ref());
         let token = token_of(&resident);
         drop(resident);
         let count = width::to_u64(batch.commands.len());
@@ -186,6 +180,27 @@ impl Replica {
         };
         Ok(Some(Arc::new(answer)))
     }
+}
+
+/// Applies an entry without commands. As after [`apply_batch`], the node must stop if the answer cannot be written.
+pub(crate) fn bare_entry(
+    resident: &mut Resident,
+    position: Position,
+    membership: Option<Bytes>,
+) -> Result<WriteBatch, Fault> {
+    let mut writes = WriteBatch::default();
+    if let Some(bytes) = membership {
+        let value = encode_membership(position, &bytes);
+        writes.put(Family::Meta, keys::MEMBERSHIP.to_vec(), value);
+        resident.membership = Some((position, bytes));
+    }
+    resident.applied.position = Some(position);
+    writes.put(
+        Family::Meta,
+        keys::APPLIED.to_vec(),
+        value::encode(&resident.applied)?,
+    );
+    Ok(writes)
 }
 
 fn check_order(resident: &Resident, position: Position) -> Result<(), Fault> {
@@ -236,12 +251,17 @@ impl Machine for Replica {
         Ok((applied, checkpoint))
     }
 
+    fn digests(&self) -> Vec<Digest> {
+        self.digests.done()
+    }
+
     fn stage(&self) -> Result<Box<dyn Staging>, Fault> {
         self.store.stage()
     }
 
     fn install(&self, staged: Box<dyn Staging>) -> Result<Applied, Fault> {
         let mut resident = self.resident.write();
+        self.digests.forget();
         self.store.install(staged)?;
         *resident = Resident::load(self.store.as_ref() as &dyn View)?;
         let applied = resident.as_applied();

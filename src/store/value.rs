@@ -61,6 +61,19 @@ pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Fault> {
     record::decode(format, body).map_err(|e| e.into_fault(&format!("value kind {kind}")))
 }
 
+/// A value of an earlier format as it would be written now; `None` for all other bytes.
+#[must_use]
+pub fn rewritten(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (&[format, low, high, version], body) = bytes.split_first_chunk()?;
+    if format == record::FORMAT {
+        return None;
+    }
+    let format = Format::from_byte(format, "value").ok()?;
+    let mut out = vec![record::FORMAT, low, high, version];
+    punctual_model::rows::rewrite(u16::from_le_bytes([low, high]), format, body, &mut out)?;
+    Some(out)
+}
+
 #[cfg(test)]
 mod tests {
     use serde::{Deserialize, Serialize};

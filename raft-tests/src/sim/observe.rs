@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use punctual_base::fault::Fault;
+use punctual_state::digest::Digest;
 use punctual_state::machine::{Applied, EntryAnswer, Machine};
 use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::{Checkpoint, Staging};
@@ -194,6 +195,10 @@ impl Machine for Observed {
     fn checkpoint(&self) -> Result<(Applied, Arc<dyn Checkpoint>), Fault> {
         self.observer.counters.add("checkpoints", 1);
         self.inner.checkpoint()
+    }
+
+    fn digests(&self) -> Vec<Digest> {
+        self.inner.digests()
     }
 
     fn stage(&self) -> Result<Box<dyn Staging>, Fault> {

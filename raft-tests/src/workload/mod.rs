@@ -62,6 +62,7 @@ impl Kind {
                 "fast_leader_returns",
                 "ends_told",
                 "fault_one_way",
+                "digests",
                 "fired",
                 "granted",
                 "lease_expiries",

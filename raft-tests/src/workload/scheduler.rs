@@ -7,7 +7,7 @@
 //! 2. An execution has one live lease at a time, its tokens grow, and none ends by deadline before its deadline.
 //! 3. A completion is accepted under one token only; a stale one is refused.
 //! 4. An acknowledged submission exists in the end and is final once the workers had time.
-//! 5. Every node's whole state is sound (`store verify`) and equal to the others'.
+//! 5. Every node's whole state is sound (`store verify`) and equal to the others'; so are its digests on the way.
 
 mod clients;
 mod witness;
@@ -28,6 +28,7 @@ use punctual_leader::peer_clocks::MeasuredClocks;
 use punctual_leader::rules::ZoneReleases;
 use punctual_leader::{Leader, LeaderParts, LeaderSettings};
 use punctual_raft::{Consensus, ForwardHandler};
+use punctual_state::digest::{Digest, Digests, Scope};
 use punctual_state::machine::{Applied, EntryAnswer, Machine};
 use punctual_state::replica::Replica;
 use punctual_state::verify;
@@ -57,6 +58,8 @@ struct Shared {
     stores: Mutex<BTreeMap<u64, Arc<MemStore>>>,
     members: Mutex<BTreeMap<u64, Member>>,
     witness: Witness,
+    /// The first digest of each place.
+    digests: Mutex<BTreeMap<(u64, Scope), u64>>,
     promises: Promises,
 }
 
@@ -69,7 +72,9 @@ impl Workload for SchedulerWorkload {
     fn open(&self, node: &NodeContext) -> Result<Arc<dyn Machine>, Fault> {
         let id = node.scope.node;
         let store = Arc::clone(self.shared.stores.lock().entry(id).or_default());
-        let replica = Arc::new(Replica::open(store)?);
+        let mut replica = Replica::open(store)?;
+        replica.digests = Digests::every(Millis::secs(1), Millis::secs(4));
+        let replica = Arc::new(replica);
         let member = Member {
             replica: Arc::clone(&replica),
             leader: None,
@@ -286,6 +291,25 @@ struct Witnessed {
     since_flush: AtomicU64,
 }
 
+impl Witnessed {
+    fn compare_digests(&self) -> Result<(), Fault> {
+        if !self.replica.digests.is_reading() {
+            return Ok(());
+        }
+        self.replica.digests.step(usize::MAX)?;
+        self.world.counters().add("digests", 1);
+        let mut first = self.shared.digests.lock();
+        for Digest { index, scope, sum } in self.replica.digests() {
+            if *first.entry((index, scope)).or_insert(sum) != sum {
+                self.world
+                    .observer()
+                    .violation(format!("digests differ at {index}"));
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Machine for Witnessed {
     fn applied(&self) -> Applied {
         self.replica.applied()
@@ -311,6 +335,7 @@ impl Machine for Witnessed {
                 );
             }
             answers.push(answer);
+            self.compare_digests()?;
         }
         if self.since_flush.fetch_add(1, Ordering::Relaxed) + 1 >= FLUSH_EVERY {
             self.flush()?;
@@ -325,6 +350,10 @@ impl Machine for Witnessed {
 
     fn checkpoint(&self) -> Result<(Applied, Arc<dyn Checkpoint>), Fault> {
         self.replica.checkpoint()
+    }
+
+    fn digests(&self) -> Vec<Digest> {
+        self.replica.digests()
     }
 
     fn stage(&self) -> Result<Box<dyn Staging>, Fault> {

@@ -84,6 +84,10 @@ impl Api {
         for peer in self.consensus.peer_clocks() {
             let value = Value::Real(seconds(peer.ahead_ms(wall, now)));
             all.push(NodeMetric::ClockAhead.figure(&[&peer.node.to_string()], value));
+            if let Some(differs) = peer.differs {
+                let value = Value::Whole(differs.into());
+                all.push(NodeMetric::StateDiffers.figure(&[&peer.node.to_string()], value));
+            }
         }
         let ends_at = self.tls.iter().filter_map(|tls| tls.ends_at()).min();
         if let Some(ends_at) = ends_at {

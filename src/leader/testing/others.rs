@@ -16,6 +16,7 @@ impl Others {
 
     pub(super) fn clocks(&self) -> Vec<PeerClock> {
         let one = |(node, reads): (&u64, &u16)| PeerClock {
+            differs: None,
             node: *node,
             wall: Timestamp::EPOCH,
             at: Millis(u64::MAX),

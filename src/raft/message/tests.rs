@@ -89,6 +89,7 @@ fn replies() -> Vec<Reply> {
         Reply::ReadIndex(77),
         Reply::Clock {
             wall: -1,
+            digests: Vec::new(),
             reads: 2,
             own: Witnessed::default(),
             yours: Witnessed::default(),
@@ -117,6 +118,11 @@ fn every_message_comes_back_as_written() -> Result<(), Fault> {
 fn a_clocks_answer_says_what_logs_hold() -> Result<(), Fault> {
     let answer = Reply::Clock {
         wall: 7,
+        digests: vec![Digest {
+            index: 5,
+            scope: punctual_state::digest::Scope::Whole,
+            sum: u64::MAX,
+        }],
         reads: 2,
         own: Witnessed {
             vote: Some(vote()),

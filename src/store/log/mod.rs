@@ -18,6 +18,7 @@ use punctual_base::fault::Fault;
 pub use punctual_model::cluster::Position;
 
 pub mod births;
+pub mod diverged;
 mod durable;
 pub mod identity;
 pub mod image;

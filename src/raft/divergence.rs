@@ -1,0 +1,88 @@
+//! Whether this node's state is that of the others.
+//!
+//! Callers: [`super::clocks`], whose answers bring the digests. Invariant: a node stops only when a majority of the voters,
+//! asked at their own addresses, have one and the same other digest. So a leader is judged like everybody, and a majority
+//! always goes on.
+
+use std::collections::BTreeMap;
+
+use super::NodeAddress;
+use punctual_base::fault::Fault;
+use punctual_state::digest::Digest;
+use punctual_store::log::witness::WAY_BACK;
+
+fn counterpart(own: &Digest, theirs: &[Digest]) -> Option<u64> {
+    let same_place = |other: &&Digest| (other.index, other.scope) == (own.index, own.scope);
+    theirs.iter().find(same_place).map(|other| other.sum)
+}
+
+/// `None`: there is nothing to compare.
+pub(super) fn differs(own: &[Digest], theirs: &[Digest]) -> Option<bool> {
+    own.iter()
+        .filter_map(|own| Some(counterpart(own, theirs)? != own.sum))
+        .max()
+}
+
+pub(super) fn check(
+    own: &[Digest],
+    others: &BTreeMap<u64, Vec<Digest>>,
+    voters: &BTreeMap<u64, NodeAddress>,
+) -> Result<(), Fault> {
+    for own in own {
+        let mut by_sum: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        for (node, theirs) in others.iter().filter(|(node, _)| voters.contains_key(node)) {
+            if let Some(sum) = counterpart(own, theirs).filter(|sum| *sum != own.sum) {
+                by_sum.entry(sum).or_default().push(*node);
+            }
+        }
+        if let Some(most) = by_sum.values().find(|nodes| nodes.len() > voters.len() / 2) {
+            return Err(Fault::Diverged(format!(
+                "at log index {} its state differs from that of nodes {most:?}, which agree. Keep a copy of its data \
+                 directory for `punctual store verify --peer`, and check the machine's memory and disk. Then {WAY_BACK}",
+                own.index
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use punctual_state::digest::Scope;
+
+    #[test]
+    fn only_a_majority_of_voters_that_agree_stops_a_node() {
+        let digest = |(index, sum)| {
+            vec![Digest {
+                index,
+                scope: Scope::Meta,
+                sum,
+            }]
+        };
+        // Node 1 has sum 1 at index 9. How many vote; index and sum of nodes 2, 3 …; whether node 1 stops.
+        for (voters, others, stops) in [
+            (3, vec![(9, 1), (9, 1)], false),
+            (3, vec![(9, 2), (9, 2)], true),
+            (3, vec![(9, 2), (9, 1)], false),
+            (3, vec![(9, 2), (9, 3)], false),
+            (3, vec![(9, 2), (8, 2)], false),
+            (3, vec![(9, 2)], false),
+            (2, vec![(9, 2), (9, 2)], false),
+            (5, vec![(9, 2), (9, 2)], false),
+            (5, vec![(9, 2), (9, 1), (9, 2), (9, 2)], true),
+        ] {
+            let voters = (1..=voters)
+                .map(|id| (id, NodeAddress::default()))
+                .collect();
+            let others = (2..).zip(others.into_iter().map(digest)).collect();
+            assert_eq!(
+                check(&digest((9, 1)), &others, &voters).is_err(),
+                stops,
+                "{others:?}"
+            );
+        }
+        let told = [(9, 1), (9, 2), (8, 2)].map(|other| differs(&digest((9, 1)), &digest(other)));
+        assert_eq!(told, [Some(false), Some(true), None]);
+    }
+}
