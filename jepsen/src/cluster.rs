@@ -149,7 +149,16 @@ impl Cluster {
         self.spawn_as(i, shell, &[])
     }
 
-    fn spawn_as(&mut self, i: usize, mut command: Command, flags: &[&str]) -> Result<(), String> {
+    /// Starts node `i` by `command`, which ends in the binary.
+    ///
+    /// # Errors
+    /// As [`Self::spawn`].
+    pub fn spawn_as(
+        &mut self,
+        i: usize,
+        mut command: Command,
+        flags: &[&str],
+    ) -> Result<(), String> {
         let node = self.nodes.get_mut(i).ok_or("no such node")?;
         let log = File::options()
             .create(true)
