@@ -20,7 +20,7 @@ const GIVE_WAY_EVERY: Millis = Millis::minutes(1);
 /// A node that has just started has not heard the others' clocks yet, and waits so long for them.
 const EVIDENCE_WAIT: Millis = Millis::secs(3);
 /// So long after a machine has started, whatever sets its clock has done so.
-const SETTLED: Millis = Millis::minutes(2);
+pub const SETTLED: Millis = Millis::minutes(2);
 /// Trusted time follows small steps of the wall clock so often, or those of years would add up to a leap.
 const FOLLOW_EVERY: Millis = Millis::days(1);
 /// Trusted time is kept anew when it differs from what was kept by more than this.

@@ -18,6 +18,7 @@ mod logging;
 mod resources;
 mod settings;
 mod stop;
+mod time_service;
 mod unreadable;
 mod upkeep;
 
@@ -28,7 +29,8 @@ use crate::config::{Problem, ServeConfig};
 use certificates::Certificates;
 use punctual_api::access::{Credential, FirstToken};
 use punctual_base::fault::Fault;
-use punctual_base::time::Timestamp;
+use punctual_base::rt::SystemClock;
+use punctual_base::time::{Clock, Timestamp};
 use punctual_store::log::identity::ClaimError;
 
 /// Why a node did not start, or stopped by itself. The text says what to do.
@@ -85,6 +87,12 @@ pub fn run(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     let raft_threads = runtime("raft", threads.clamp(2, 4))?;
     let api_threads = runtime("api", threads.clamp(2, 8))?;
+    if !config.dev {
+        api_threads.block_on(time_service::wait(
+            SystemClock.monotonic(),
+            time_service::ask,
+        ));
+    }
     let raft_handle = raft_threads.handle().clone();
     let outcome = api_threads.block_on(assemble::serve(
         config,
