@@ -16,6 +16,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("src/base/width", &[]),
     ("src/base/limits", &["src/base/width"]),
     ("src/base/ids", &["src/base/limits"]),
+    ("src/base/canary", &[]),
     ("src/base/fault", &[]),
     ("src/base/rt", &["src/base/time"]),
     ("src/base/record", &["src/base/fault"]),

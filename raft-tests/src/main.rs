@@ -6,8 +6,9 @@
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use parking_lot::Mutex;
+use raft_tests::sim::ills::Ill;
 use raft_tests::sim::ledger::Counters;
 use raft_tests::sim::options::Overrides;
 use raft_tests::sim::seed::Seed;
@@ -56,6 +57,9 @@ struct Args {
     /// Only crash leaders with slow disks and bring them back at once.
     #[arg(long)]
     only_fast_returns: bool,
+    /// One fault that Raft does not bear, instead of the drawn ones; for the scheduler.
+    #[arg(long, value_enum)]
+    ill: Option<Ill>,
 }
 
 impl Args {
@@ -76,6 +80,7 @@ impl Args {
             leader_restore: self.leader_restore || self.canary,
             acknowledge_early: self.canary,
             only_fast_returns: self.only_fast_returns || self.canary,
+            ill: self.ill,
             verbose: self.trace,
         }
     }
@@ -88,6 +93,9 @@ impl Args {
         }
         if let Some(ms) = self.chaos_ms {
             command.push_str(&format!(" --chaos-ms {ms}"));
+        }
+        if let Some(ill) = self.ill.and_then(|ill| ill.to_possible_value()) {
+            command.push_str(&format!(" --ill {}", ill.get_name()));
         }
         for (set, name) in [
             (self.canary, " --canary"),
@@ -183,7 +191,8 @@ impl Verdict {
         self.total.merge(&report.counters);
         self.hash = self.hash.rotate_left(1) ^ report.hash;
         let counted = |name: &str| report.counters.get(name);
-        if counted("acked") < 200 || counted("virtual_ms") < 20_000 || counted("faults") < 5 {
+        let is_calm = counted("faults") < 5 && args.ill.is_none();
+        if counted("acked") < 200 || counted("virtual_ms") < 20_000 || is_calm {
             self.thin += 1;
         }
         if args.hashes {
@@ -248,7 +257,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let missing = if args.canary || args.only_fast_returns {
+    let missing = if args.canary || args.only_fast_returns || args.ill.is_some() {
         Vec::new()
     } else {
         missing(args.workload.required(), &verdict.total, reports.len())

@@ -1,5 +1,6 @@
 //! The simulation proves itself: it is repeatable, and it finds bugs that are planted.
 
+use raft_tests::sim::ills::Ill;
 use raft_tests::sim::options::Overrides;
 use raft_tests::sim::seed::Seed;
 use raft_tests::sim::{SeedReport, run_seed};
@@ -62,4 +63,30 @@ fn acknowledgement_before_the_sync_is_caught() {
         ..Overrides::default()
     };
     assert!(broken(10, &planted) > 0);
+}
+
+fn bears(ill: Ill) {
+    let overrides = Overrides {
+        ill: Some(ill),
+        ..Overrides::default()
+    };
+    let report = run_seed(Seed(1), &overrides, &|seed, options| {
+        Kind::Scheduler.make(seed, options)
+    });
+    assert_eq!(report.violations, [""; 0]);
+}
+
+#[test]
+fn a_node_with_another_state_stops_and_the_others_go_on() {
+    bears(Ill::Rot);
+}
+
+#[test]
+fn a_node_with_an_old_copy_stops_and_the_others_go_on() {
+    bears(Ill::OldCopy);
+}
+
+#[test]
+fn wrong_clocks_with_one_voter_down_move_no_time() {
+    bears(Ill::SkewedElection);
 }

@@ -11,6 +11,7 @@
     )
 )]
 
+pub mod canary;
 pub mod fault;
 pub mod framing;
 pub mod ids;

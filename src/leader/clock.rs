@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 
+use punctual_base::canary::planted;
 use punctual_base::time::{Clock, Millis, Timestamp};
 
 /// Pause before a node gives way once more because of its clock.
@@ -275,7 +276,10 @@ impl StampClock {
             && self.is_new_boot
             && now >= SETTLED
             && self.zero.is_some_and(|known| known < zero);
-        let has_word = is_told || has_settled || verdict == PeerVerdict::Agree;
+        let has_word = is_told
+            || has_settled
+            || verdict == PeerVerdict::Agree
+            || planted("unconfirmed_clock_leads");
         let is_expected = verdict != PeerVerdict::Disagree
             && self
                 .zero
@@ -348,7 +352,8 @@ impl StampClock {
             Rate::Idle => return wall.max(last),
             Rate::Monotonic { from, since } => from.plus(elapsed(now, *since)),
             Rate::Wall { zero, behind } => {
-                let is_steady = is_near(*zero, wall.minus(now), self.bounds.skew);
+                let is_steady = is_near(*zero, wall.minus(now), self.bounds.skew)
+                    || planted("expiry_by_wall_clock");
                 let wall = if is_steady { wall } else { zero.plus(now) };
                 follow(wall, now, last, behind)
             }

@@ -21,6 +21,7 @@ use crate::lines::page;
 use crate::proposer::Parcel;
 use crate::sweeps::Swept;
 use crate::{Answer, Reported, Unavailable};
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, WorkerId};
 use punctual_base::time::Timestamp;
@@ -167,7 +168,7 @@ impl Inbox {
     /// Adds the result of a job that was begun in the term of office `office`; drops it when that is over.
     pub fn push_result(&self, office: u64, message: Message) {
         let mut state = self.state.lock();
-        if !state.open || state.office != office {
+        if !state.open || (state.office != office && !planted("page_of_an_old_office")) {
             return;
         }
         state.messages.push_back(message);

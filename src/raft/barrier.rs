@@ -15,6 +15,7 @@ use super::node::Shared;
 use super::runtime::NodeRuntime;
 use super::server::read_index;
 use super::transport::Lane;
+use punctual_base::canary::planted;
 use punctual_base::rt::TaskHandle;
 
 type Answer = Result<u64, BarrierError>;
@@ -66,6 +67,7 @@ async fn round<R: NodeRuntime>(shared: &Shared<R>) -> Answer {
     let attempts = async {
         loop {
             match ask_index(shared, within).await {
+                Ok(index) if planted("stale_read") => return Ok(index),
                 Ok(index) => return shared.applied_at_least(index).await,
                 Err(BarrierError::NoLeader) => tokio::time::sleep(RETRY_PAUSE).await,
                 Err(other) => return Err(other),

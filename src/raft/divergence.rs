@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::NodeAddress;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_state::digest::Digest;
 use punctual_store::log::witness::WAY_BACK;
@@ -35,7 +36,9 @@ pub(super) fn check(
                 by_sum.entry(sum).or_default().push(*node);
             }
         }
-        if let Some(most) = by_sum.values().find(|nodes| nodes.len() > voters.len() / 2) {
+        if let Some(most) = by_sum.values().find(|nodes| nodes.len() > voters.len() / 2)
+            && !planted("diverged_node_goes_on")
+        {
             return Err(Fault::Diverged(format!(
                 "at log index {} its state differs from that of nodes {most:?}, which agree. Keep a copy of its data \
                  directory for `punctual store verify --peer`, and check the machine's memory and disk. Then {WAY_BACK}",

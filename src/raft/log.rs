@@ -23,6 +23,7 @@ use super::types::{
     EntryId, RaftEntryOf, RaftVoteOf, Types, from_position, from_record, from_vote, io_error,
     to_position, to_record, to_vote,
 };
+use punctual_base::canary::planted;
 use punctual_state::machine::Machine;
 use punctual_store::log::{LogStore, LogWrite};
 
@@ -164,6 +165,9 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
     }
 
     async fn save_vote(&mut self, vote: &RaftVoteOf) -> io::Result<()> {
+        if planted("vote_forgotten") {
+            return Ok(());
+        }
         self.write_and_sync(LogWrite::Vote(to_vote(vote))).await
     }
 
@@ -173,6 +177,11 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
         I::IntoIter: OptionalSend,
     {
         let records = entries.into_iter().map(to_record).collect();
+        if planted("acknowledged_before_sync") {
+            let written = self.store.submit(LogWrite::Append(records), Box::new(drop));
+            callback.io_completed(written.map_err(|f| io_error(&f)));
+            return Ok(());
+        }
         self.store
             .submit(
                 LogWrite::Append(records),

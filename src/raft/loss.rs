@@ -5,6 +5,7 @@
 //! Callers: [`super::node`] at the start, [`super::log`] before each truncation, [`super::network`]; `node`.
 
 use super::types::{stored_members, to_members};
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_state::machine::{Applied, Machine};
 use punctual_store::log::witness::{Loss, WAY_BACK};
@@ -77,7 +78,9 @@ pub(super) fn check_held(
 ) -> Result<(), Fault> {
     let held = log.read(theirs.index, theirs.index.saturating_add(1), 1)?;
     match held.first() {
-        Some(own) if own.position != *theirs => Err(replaced(applied, None)),
+        Some(own) if own.position != *theirs && !planted("applied_entry_replaced") => {
+            Err(replaced(applied, None))
+        }
         _ => Ok(()),
     }
 }
@@ -88,7 +91,9 @@ pub(super) fn check_held(
 /// [`Fault::Lost`], with the way back.
 pub(super) fn check_truncation(machine: &dyn Machine, after: Option<u64>) -> Result<(), Fault> {
     match machine.applied().position {
-        Some(applied) if after < Some(applied.index) => Err(replaced(&applied, None)),
+        Some(applied) if after < Some(applied.index) && !planted("truncation_below_applied") => {
+            Err(replaced(&applied, None))
+        }
         _ => Ok(()),
     }
 }

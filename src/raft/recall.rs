@@ -20,6 +20,7 @@ use super::clocks;
 use super::message::Request;
 use super::node::Shared;
 use super::runtime::NodeRuntime;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::rt::TaskHandle;
 use punctual_store::log::LogStatus;
@@ -85,7 +86,9 @@ pub(super) fn check<R: NodeRuntime>(shared: &Shared<R>, by: u64, remembered: Wit
     let Ok(status) = shared.log.status() else {
         return; // The log has failed, and Raft with it.
     };
-    if let Err(loss) = remembered.check(&status) {
+    if let Err(loss) = remembered.check(&status)
+        && !planted("old_copy_takes_part")
+    {
         let fault = Fault::Lost(format!(
             "node {by} remembers more of this node than its data directory holds, as if that were an old copy. If the \
              right directory still exists, start with that one. Otherwise: {loss}"

@@ -30,6 +30,7 @@ use super::transport::{Lane, PeerHandler};
 use super::types::{
     Types, from_position, from_record, from_vote, stored_members, to_position, to_vote,
 };
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::record;
 use punctual_store::log::LogRecord;
@@ -82,7 +83,7 @@ fn refusal<R: NodeRuntime>(
     from: u64,
     request: &Request,
 ) -> Option<&'static str> {
-    if !request.is_sound() {
+    if !request.is_sound() && !planted("term_overflows") {
         return Some("a term or an index in it is beyond all that a cluster can reach");
     }
     if request.term()? <= shared.vote().term.saturating_add(LEAP_MAX) {

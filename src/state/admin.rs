@@ -18,6 +18,7 @@ use crate::history::is_kept;
 use crate::operations;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_model::cluster::ClusterState;
@@ -55,7 +56,9 @@ impl Apply for TakeOffice {
         let cluster = context.cluster_mut();
         cluster.office_term = term;
         cluster.office_node = self.node;
-        cluster.took_office_at = now;
+        if !planted("election_ends_leases") {
+            cluster.took_office_at = now;
+        }
         Ok(Ok(Outcome::Done))
     }
 }

@@ -8,6 +8,7 @@
 use crate::context::Context;
 use crate::prefetch::{self, Rows};
 use crate::resident::Resident;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
@@ -110,7 +111,7 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
     if let Command::Admin(AdminCommand::TakeOffice(_)) = envelope.command {
         return Ok(settle(command.apply(context)?));
     }
-    if context.state.cluster.office_term != context.term {
+    if context.state.cluster.office_term != context.term && !planted("deposed_leader_writes") {
         return Ok(Outcome::Refused(Refusal::NotInOffice));
     }
     let Some(key) = envelope.idempotency else {
@@ -121,7 +122,7 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
         return Ok(answer);
     }
     let outcome = settle(command.apply(context)?);
-    if !matches!(outcome, Outcome::Refused(_)) {
+    if !matches!(outcome, Outcome::Refused(_)) && !planted("idempotency_key_forgotten") {
         remember(context, tenant, key, &outcome)?;
     }
     Ok(outcome)

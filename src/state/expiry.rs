@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::lease_end::{self, End};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::leases::{ExpireItem, ExpireLeases, RevokeCause, RevokeLeases};
@@ -34,7 +35,7 @@ impl Apply for ExpireLeases {
                 continue;
             };
             let (ends_at, outcome) = lease.first_bound(context.state.cluster.took_office_at);
-            if ends_at <= context.now {
+            if ends_at <= context.now || planted("renewed_lease_expires") {
                 end(context, item, End::plain(outcome, item.draw))?;
                 done = done.saturating_add(1);
             }

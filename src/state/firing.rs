@@ -18,6 +18,7 @@ use crate::executions::{self, NewExecution};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::schedules;
+use punctual_base::canary::planted;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{FireOccurrences, TriggerSchedule};
@@ -42,7 +43,8 @@ impl Apply for FireOccurrences {
         let read = schedules::seen(&schedule, &status);
         let sound = schedules::leads_on(&self.plan, Some(read))
             && steps::lie_between(read.cursor, &self.steps, self.plan.cursor);
-        if status.state != ScheduleState::Active || self.seen != read || !sound {
+        let is_stale = (self.seen != read || !sound) && !planted("occurrence_fired_twice");
+        if status.state != ScheduleState::Active || is_stale {
             return Ok(Err(Refusal::Superseded));
         }
         schedules::disarm(context, &schedule, &mut status);

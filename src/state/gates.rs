@@ -9,6 +9,7 @@
 use crate::brakes;
 use crate::limits;
 use crate::resident::Resident;
+use punctual_base::canary::planted;
 use punctual_base::ids::{Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::brake::{Brake, BrakeScope};
@@ -273,10 +274,13 @@ pub fn first<'a>(
 }
 
 fn paused(pause: Option<&PauseInfo>, now: Timestamp) -> Option<Hold<'_>> {
-    pause.filter(|p| p.holds_at(now)).map(Hold::Paused)
+    pause
+        .filter(|p| p.holds_at(now) && !planted("pause_ignored"))
+        .map(Hold::Paused)
 }
 
 fn full<'a>(limit: u64, used: u64, under_way: u64) -> Option<Hold<'a>> {
+    let limit = limit + u64::from(planted("limit_off_by_one"));
     let is_full = used.saturating_add(under_way) >= limit;
     is_full.then_some(Hold::Full { limit, used })
 }

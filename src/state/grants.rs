@@ -16,6 +16,7 @@ use crate::context::{Context, Counted};
 use crate::limits;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::leases::{GrantItem, GrantLeases};
@@ -58,7 +59,8 @@ fn grant_one(
     command: &GrantLeases,
     item: &GrantItem,
 ) -> Result<Result<Box<Granted>, GrantRefusal>, Fault> {
-    if context.state.lease(item.tenant, &item.execution).is_some() {
+    if context.state.lease(item.tenant, &item.execution).is_some() && !planted("second_live_lease")
+    {
         return Ok(Err(GrantRefusal::NotReady));
     }
     let row = keys::execution(item.tenant, &item.execution);
@@ -140,7 +142,10 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
         execution: execution.id.clone(),
         queue: execution.queue,
         attempt: execution.attempts_started.saturating_add(1),
-        fencing_token: context.token,
+        fencing_token: match planted("token_from_a_counter") {
+            true => u64::from(execution.attempts_started) + 1,
+            false => context.token,
+        },
         worker: command.worker.clone(),
         request_id: command.request_id.clone(),
         concurrency_key: execution.template.concurrency_key.clone(),

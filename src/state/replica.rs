@@ -19,6 +19,7 @@ use crate::machine::{Applied, EntryAnswer, Machine};
 use crate::reader::Reader;
 use crate::rehearsal::Rehearsal;
 use crate::resident::{Resident, encode_membership};
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
@@ -191,7 +192,9 @@ pub(crate) fn bare_entry(
     let mut writes = WriteBatch::default();
     if let Some(bytes) = membership {
         let value = encode_membership(position, &bytes);
-        writes.put(Family::Meta, keys::MEMBERSHIP.to_vec(), value);
+        if !planted("snapshot_without_membership") {
+            writes.put(Family::Meta, keys::MEMBERSHIP.to_vec(), value);
+        }
         resident.membership = Some((position, bytes));
     }
     resident.applied.position = Some(position);
@@ -239,7 +242,9 @@ impl Machine for Replica {
     fn flush(&self) -> Result<u64, Fault> {
         let index = self.resident().applied.position.map_or(0, |p| p.index);
         self.unflushed_commands.store(0, Ordering::Relaxed);
-        self.store.flush()?;
+        if !planted("purge_before_flush") {
+            self.store.flush()?;
+        }
         // An install may have moved it further meanwhile.
         Ok(self.durable.fetch_max(index, Ordering::AcqRel).max(index))
     }
@@ -270,5 +275,28 @@ impl Machine for Replica {
             .store(applied.position.map_or(0, |p| p.index), Ordering::Release);
         self.sink.read().replaced();
         Ok(applied)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use punctual_store::MemStore;
+
+    #[test]
+    fn what_is_called_durable_outlasts_a_crash_with_its_membership() {
+        let store = Arc::new(MemStore::new());
+        let replica = Replica::open(Arc::clone(&store) as _).unwrap();
+        let position = Position {
+            term: 1,
+            leader: 1,
+            index: 4,
+        };
+        let body = LogBody::Membership(Bytes::from_static(b"members"));
+        replica.apply(vec![LogRecord { position, body }]).unwrap();
+        assert_eq!(replica.flush().unwrap(), 4);
+        let again = Replica::open(Arc::new(store.crash(0))).unwrap();
+        assert_eq!(again.applied(), replica.applied());
+        assert_eq!(again.checkpoint().unwrap().0, replica.applied());
     }
 }

@@ -14,6 +14,7 @@ use crate::lease_end::{self, After, End};
 use crate::prefetch::Rows;
 use crate::resident::{LeaseKey, Resident};
 use crate::retrying::Wish;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{TenantNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
@@ -61,7 +62,7 @@ struct Live {
 fn find(context: &Context<'_>, worker: &WorkerId, item: &ReportItem) -> Option<Live> {
     let named = &item.lease;
     let is_meant = |lease: &&Lease| {
-        lease.fencing_token == named.fencing_token
+        (lease.fencing_token == named.fencing_token || planted("stale_token_accepted"))
             && lease.attempt == named.attempt
             && lease.worker == *worker
     };
@@ -92,7 +93,7 @@ const fn lost_by(outcome: AttemptOutcome) -> LostReason {
 
 fn judge(context: &mut Context<'_>, live: &Live, item: &ReportItem) -> Result<ReportResult, Fault> {
     let (ends_at, bound) = live.ends;
-    if context.caller.received_at >= ends_at {
+    if context.caller.received_at >= ends_at && !planted("renewal_after_expiry") {
         let reason = lost_by(bound);
         return Ok(ReportResult::LeaseLost { reason });
     }

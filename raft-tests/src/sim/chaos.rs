@@ -185,7 +185,7 @@ fn hit(world: &World, node: u64, event: Event) {
     }
 }
 
-fn with_slot(world: &World, node: u64, f: impl FnOnce(&mut super::world::Slot)) {
+pub(super) fn with_slot(world: &World, node: u64, f: impl FnOnce(&mut super::world::Slot)) {
     if let Some(slot) = world.inner.nodes.lock().get_mut(&node) {
         f(slot);
     }

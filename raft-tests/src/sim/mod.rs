@@ -14,6 +14,7 @@ pub mod chaos;
 pub mod clock;
 pub mod disk;
 pub mod faults;
+pub mod ills;
 pub mod ledger;
 pub mod network;
 pub mod observe;

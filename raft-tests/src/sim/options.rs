@@ -6,6 +6,7 @@
 use punctual_raft::RaftSettings;
 use rand::RngExt;
 
+use super::ills::Ill;
 use super::network::{Ends, LinkQuality};
 use super::seed::Seed;
 
@@ -34,6 +35,8 @@ pub struct Options {
     pub acknowledge_early: bool,
     /// Only slow a leader's disk, crash it and bring it back at once (what the planted bugs need).
     pub only_fast_returns: bool,
+    /// Takes the place of the drawn faults.
+    pub ill: Option<Ill>,
     /// Keep the trace as text.
     pub verbose: bool,
 }
@@ -51,6 +54,8 @@ pub struct Overrides {
     pub acknowledge_early: bool,
     /// See [`Options::only_fast_returns`].
     pub only_fast_returns: bool,
+    /// See [`Options::ill`].
+    pub ill: Option<Ill>,
     /// See [`Options::verbose`].
     pub verbose: bool,
 }
@@ -61,8 +66,8 @@ impl Options {
     pub fn draw(seed: Seed, over: &Overrides) -> Self {
         let rng = &mut seed.stream("options", 0);
         let nodes = match rng.random_range(0..10) {
-            0 => 1,
-            1..=7 => 3,
+            0 if over.ill.is_none() => 1,
+            0..=7 => 3,
             _ => 5,
         };
         // The real heartbeat for a share of the seeds; the slow one makes more seeds fit into a minute.
@@ -118,6 +123,7 @@ impl Options {
             clients: rng.random_range(2..6),
             acknowledge_early: over.acknowledge_early,
             only_fast_returns: over.only_fast_returns,
+            ill: over.ill,
             verbose: over.verbose,
         }
     }

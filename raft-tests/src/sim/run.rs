@@ -103,8 +103,10 @@ async fn life_of(world: &World) -> Vec<String> {
     }
     let clients = world.inner.workload.clients(world.clone());
     let clients = super::runtime::spawn_in(super::runtime::Scope::HARNESS, clients);
-    let planned = plan(world.inner.seed, world.options());
-    chaos::drive(world, planned).await;
+    match world.options().ill {
+        Some(ill) => super::ills::strike(world, ill).await,
+        None => chaos::drive(world, plan(world.inner.seed, world.options())).await,
+    }
     let chaos_ms = world.options().chaos_ms;
     let rest = chaos_ms.saturating_sub(world.trace().now_ms());
     sleep(Duration::from_millis(rest)).await;

@@ -49,6 +49,15 @@ pub trait Workload: Send + Sync + 'static {
     /// The node's store is gone for ever.
     fn wipe(&self, node: u64);
 
+    /// Changes the node's store behind its back. A workload without this and the next two fails under an [ill](super::ills).
+    fn rot(&self, _node: u64) {}
+
+    /// Keeps a copy of what is durable in the node's store.
+    fn back_up(&self, _node: u64) {}
+
+    /// Puts that copy in the place of the store of a node that does not run.
+    fn restore(&self, _node: u64) {}
+
     /// Runs on the node beside Raft for the whole life (a leader loop); ends with it. Must not return early.
     fn node_task(&self, node: NodeContext) -> Option<BoxFuture<'static, ()>>;
 
@@ -96,6 +105,8 @@ pub(super) struct Slot {
     life: u64,
     /// An injected disk error excuses the next stop.
     pub(super) may_stop: bool,
+    /// It is ill: when it stops with these words, it is destroyed.
+    pub(super) must_stop: Option<&'static str>,
     /// Wiped: never starts again.
     pub(super) gone: bool,
     pub(super) running: Option<Running>,
@@ -290,6 +301,7 @@ impl World {
             clock: SimClock::new(self.inner.start),
             life: 0,
             may_stop: false,
+            must_stop: None,
             gone: false,
             running: None,
         };
@@ -395,6 +407,11 @@ impl World {
                 return;
             }
             world.inner.trace.event("stopped", scope.node, &[]);
+            let must_stop = world.inner.nodes.lock()[&scope.node].must_stop;
+            if must_stop.is_some_and(|words| why.to_string().contains(words)) {
+                let ending = world.clone();
+                return world.spawn(async move { ending.destroy(scope.node) });
+            }
             let excused = {
                 let mut nodes = world.inner.nodes.lock();
                 let slot = nodes.get_mut(&scope.node);

@@ -8,6 +8,7 @@
 //! 3. A completion is accepted under one token only; a stale one is refused.
 //! 4. An acknowledged submission exists in the end and is final once the workers had time.
 //! 5. Every node's whole state is sound (`store verify`) and equal to the others'; so are its digests on the way.
+//! 6. Under an ill, replicated time, by which everything fires and is removed, does not leap ahead of the true time.
 
 mod clients;
 mod witness;
@@ -33,7 +34,9 @@ use punctual_state::machine::{Applied, EntryAnswer, Machine};
 use punctual_state::replica::Replica;
 use punctual_state::verify;
 use punctual_store::log::LogRecord;
-use punctual_store::{Checkpoint, Direction, Family, KeyRange, MemStore, Staging, View};
+use punctual_store::{
+    Checkpoint, Direction, Family, KeyRange, MemStore, Staging, View, WriteBatch,
+};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -56,11 +59,14 @@ struct Member {
 #[derive(Default)]
 struct Shared {
     stores: Mutex<BTreeMap<u64, Arc<MemStore>>>,
+    backup: Mutex<Arc<MemStore>>,
     members: Mutex<BTreeMap<u64, Member>>,
     witness: Witness,
     /// The first digest of each place.
     digests: Mutex<BTreeMap<(u64, Scope), u64>>,
     promises: Promises,
+    /// The node whose store was changed behind its back; 0: none.
+    rotten: AtomicU64,
 }
 
 #[derive(Clone, Default)]
@@ -81,6 +87,7 @@ impl Workload for SchedulerWorkload {
         };
         self.shared.members.lock().insert(id, member);
         Ok(Arc::new(Witnessed {
+            node: id,
             replica,
             shared: Arc::clone(&self.shared),
             world: node.world.clone(),
@@ -99,6 +106,19 @@ impl Workload for SchedulerWorkload {
 
     fn wipe(&self, node: u64) {
         self.shared.stores.lock().remove(&node);
+    }
+
+    fn rot(&self, node: u64) {
+        self.shared.rotten.store(node, Ordering::Relaxed);
+    }
+
+    fn back_up(&self, node: u64) {
+        *self.shared.backup.lock() = Arc::new(self.shared.stores.lock()[&node].copied());
+    }
+
+    fn restore(&self, node: u64) {
+        let copy = Arc::clone(&self.shared.backup.lock());
+        self.shared.stores.lock().insert(node, copy);
     }
 
     fn node_task(&self, node: NodeContext) -> Option<BoxFuture<'static, ()>> {
@@ -285,6 +305,7 @@ fn unchained(replica: &Replica) -> Option<String> {
 
 /// A replica that shows the witness what it applies.
 struct Witnessed {
+    node: u64,
     replica: Arc<Replica>,
     shared: Arc<Shared>,
     world: World,
@@ -297,6 +318,11 @@ impl Witnessed {
             return Ok(());
         }
         self.replica.digests.step(usize::MAX)?;
+        if self.node == self.shared.rotten.load(Ordering::Relaxed) {
+            // Again and again, since a snapshot would mend it.
+            let ops = vec![(Family::Body, b"rot".to_vec(), Some(Vec::new()))];
+            return self.replica.store().write(WriteBatch { ops });
+        }
         self.world.counters().add("digests", 1);
         let mut first = self.shared.digests.lock();
         for Digest { index, scope, sum } in self.replica.digests() {
@@ -327,6 +353,7 @@ impl Machine for Witnessed {
             let answer = answer.pop().flatten();
             if let Some(before) = before {
                 let witness = &self.shared.witness;
+                witness.time(&self.replica, &self.world);
                 witness.after(
                     &self.replica,
                     &before,

@@ -126,6 +126,11 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         checks.push(check("office", api.leader.in_office(), detail));
         let clock = api.leader.clock();
         let detail = match clock.accepted {
+            // Still ready: nobody can shorten it, and a node alone would be out of service for hours.
+            true if clock.ahead_ms < -1_000 => format!(
+                "the wall clock was set back: the cluster's time is {} ms ahead of it, and goes at half speed until they meet",
+                clock.ahead_ms.unsigned_abs()
+            ),
             true => "time follows the leader's wall clock".to_owned(),
             false => format!(
                 "nobody confirms this node's wall clock, which is {:+} ms from the cluster's time: set it right, or run \

@@ -21,6 +21,7 @@ use super::frame::{FRAME, Frame, Head, IDLE, Kind, WRITES_MAX, body_max, write_a
 use super::handshake::{Call, Hello, Welcome, say};
 use super::presence::Presence;
 use super::stream::{Stream, plain, tls_failed};
+use punctual_base::canary::planted;
 use punctual_base::rt::{AbortOnDrop, Runtime, TaskHandle};
 
 /// Most connections at once: four lanes from each of a few nodes, with room for reconnects.
@@ -164,7 +165,7 @@ async fn let_in(stream: &mut Stream, parts: &ListenParts) -> Option<Hello> {
     let nonce = [parts.rt.random_u64(), parts.rt.random_u64()];
     let answer = own.answer(&call, nonce);
     let proven = call.answer(stream, &answer, &own.secrets).await;
-    let why = match (proven, answer.welcome) {
+    let why = match (proven || planted("secret_not_checked"), answer.welcome) {
         (true, Welcome::Ok) => return Some(call.hello),
         (true, refused) => refused.to_listener(),
         (false, _) => "it has another peer_secret than this node, or only one of the two has any",

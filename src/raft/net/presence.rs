@@ -22,6 +22,7 @@ use super::TcpTransport;
 use super::handshake::{Answer, Call, Hello, Welcome};
 use super::secret::PeerSecrets;
 use super::stream::PeerTls;
+use punctual_base::canary::planted;
 use punctual_base::record;
 use punctual_base::rt::{Runtime, TaskHandle, blocking};
 use punctual_state::machine::Applied;
@@ -149,7 +150,7 @@ impl Presence {
             return Welcome::Unknown;
         }
         let known = self.births.of(hello.from);
-        if known.is_some_and(|birth| birth != hello.from_birth) {
+        if known.is_some_and(|birth| birth != hello.from_birth) && !planted("wiped_node_votes") {
             return Welcome::Stranger;
         }
         if self.has_removed(hello.from, &now) {

@@ -424,3 +424,29 @@ async fn a_term_out_of_reach_in_an_answer_changes_nothing() -> Result<(), Fault>
     assert!(subject.stops.lock().is_empty());
     Ok(())
 }
+
+/// Ends no sync once it has a place to keep them.
+#[derive(Default)]
+struct Stalling(Mutex<Option<Vec<Synced>>>);
+
+impl SyncDevice for Stalling {
+    fn sync(&self, _bytes: u64, done: Synced) {
+        if let Some(held) = self.0.lock().as_mut() {
+            return held.push(done);
+        }
+        done(Ok(()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_acknowledged_while_the_disk_stalls() -> Result<(), Fault> {
+    let device = Arc::new(Stalling::default());
+    let subject = start(&MemDisk::new(), Arc::clone(&device) as _, settings()).await?;
+    subject.node.found(members(&[1])).await?;
+    until("leads", || subject.node.status().role == Role::Leader).await?;
+    write(&subject, 1).await?;
+    *device.0.lock() = Some(Vec::new());
+    let answer = tokio::time::timeout(Duration::from_secs(2), write(&subject, 1)).await;
+    assert!(answer.is_err(), "{answer:?}");
+    Ok(())
+}

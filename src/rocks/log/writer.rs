@@ -7,6 +7,7 @@ use std::time::Duration;
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{ENTRIES, META, PURGED, Shared, VOTE, family, fault, key};
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_store::log::record::{Watermark, encode_entry, encode_vote, encode_watermark};
 use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, Synced};
@@ -292,7 +293,10 @@ fn watch_on(shared: &Shared) {
 /// Drops the files that a purge has emptied since `dropped`, once its watermark is on disk. A file is gone at once, whatever
 /// else waits for its sync: above that watermark a crash would leave a log without a beginning.
 pub(super) fn drop_purged(shared: &Shared, dropped: Option<u64>) -> Option<u64> {
-    let upto = shared.state.lock().purged_on_disk;
+    let upto = match planted("files_dropped_before_sync") {
+        true => shared.state.lock().tail.purged.map(|at| at.index),
+        false => shared.state.lock().purged_on_disk,
+    };
     if upto > dropped {
         drop_files(shared, upto);
     }

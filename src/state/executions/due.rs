@@ -7,6 +7,7 @@ use crate::finishing::{self, Final};
 use crate::notices::alarm;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_model::command::executions::ProcessDue;
@@ -47,7 +48,7 @@ impl Apply for ProcessDue {
 }
 
 fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
-    if entry.key.at > context.now {
+    if entry.key.at > context.now && !planted("ready_before_its_time") {
         return Ok(false);
     }
     if entry.kind == DueKind::Alarm {

@@ -4,6 +4,7 @@ use super::{overlap, skips};
 use crate::context::Context;
 use crate::executions::{self, NewExecution};
 use crate::schedules;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
@@ -49,7 +50,7 @@ pub(crate) fn decide(
 ) -> Result<Decided, Fault> {
     let mut decided = Decided::default();
     for step in steps {
-        if schedules::is_used_up(schedule, status) {
+        if schedules::is_used_up(schedule, status) || planted("cursor_without_occurrence") {
             break;
         }
         let skipped = match step {
