@@ -104,6 +104,10 @@ function sample(spec, schema, depth) {
     if ("cron" in out) out.cron = "0 9 * * MON-FRI";
     if ("kind" in out) out.kind = "example";
     if ("payload" in properties(schema)) out.payload = { to: "ann@example.com" };
+    // An empty name would be refused; without one the server mints it.
+    for (const key of ["execution_id", "schedule_id"]) {
+      if (!(schema.required || []).includes(key)) delete out[key];
+    }
     if ("worker_id" in out) out.worker_id = "docs-page";
     return out;
   }
