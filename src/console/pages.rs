@@ -30,10 +30,12 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
     let parts: Vec<String> = visitor.path().split('/').skip(1).map(decoded).collect();
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     match parts.as_slice() {
+        ["sign-in"] => session::page(visitor).await,
+        // Who has not signed in yet has not been denied anything: the audit log is spared.
+        _ if !visitor.has_token() && !visitor.may("getOwnToken") => Err(Refused::new(401, "", "")),
         [""] => overview::page(visitor).await,
         ["find"] => find::page(visitor).await,
         ["do", _] => form::page(visitor).await,
-        ["sign-in"] => session::page(visitor).await,
         ["operations"] => operations::all(visitor).await,
         ["operations", operation] => operations::one(visitor, operation).await,
         ["queues"] => queues::all(visitor).await,

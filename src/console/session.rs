@@ -61,10 +61,11 @@ fn wanted(visitor: &Visitor) -> &str {
 
 /// The page, or the way on for somebody who is signed in.
 pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
-    let is_in = visitor
-        .try_get::<Token>("/v1/tokens:self", &[])
-        .await
-        .is_some();
+    let is_in = visitor.has_token()
+        && visitor
+            .try_get::<Token>("/v1/tokens:self", &[])
+            .await
+            .is_some();
     if is_in || visitor.may("getOwnToken") && !visitor.has_token() {
         return Err(Refused::See(wanted(visitor).to_owned()));
     }

@@ -59,7 +59,10 @@ async function looksRight(name, options) {
     complaints.push(...told.map(text => `${title}: ${text}`));
     if (pictures) await page.screenshot({ path: `${pictures}/${title}.${name}.png` });
   }
-  assert.deepEqual(complaints, [], name);
+  if (complaints.length) {
+    console.error(name, complaints);
+    process.exitCode = 1;
+  }
   await page.context().close();
 }
 
@@ -218,7 +221,7 @@ await looksRight('light', { viewport: { width: 1280, height: 800 } });
 await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' });
 await looksRight('phone', { viewport: { width: 360, height: 740 } });
 await looksRight('zoomed', { viewport: { width: 640, height: 400 }, deviceScaleFactor: 2 });
-console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %: nothing to complain about`);
+console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %, were looked at`);
 
 // The leader and another node die: the page that is open on the third says so, and recovers by itself.
 const leader = (await api('/v1/cluster')).leader;

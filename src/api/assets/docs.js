@@ -236,7 +236,7 @@ function draw(spec) {
     const list = el("div", {}, el("h2", {}, tag));
     for (const { path, method, operation } of groups.get(tag)) {
       section.append(call(spec, path, method, operation));
-      const link = el("a", { href: "#" + operation.operationId }, method.toUpperCase() + " " + path.replace("/v1", ""));
+      const link = el("a", { href: "#" + operation.operationId }, method.toUpperCase() + " " + path.replace("/v1", "").replace("/tenants/{tenant}/", "…/"));
       const example = JSON.stringify(sample(spec, bodySchema(operation), 0));
       link.dataset.text = [operation.operationId, path, operation.summary, example].join(" ").toLowerCase();
       list.append(link);

@@ -272,6 +272,10 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         shown("misfire", Json::from_value(&schedule.misfire)),
         shown("overlap", Json::from_value(&schedule.overlap)),
         shown("retry", Json::from_value(&schedule.retry)),
+        shown(
+            "notices",
+            Json::from_value(&schedule.notify.as_ref().map(|notify| &notify.on)),
+        ),
         shown("timeouts", Json::from_value(&schedule.timeouts)),
         shown(
             "pauses after",
