@@ -19,15 +19,17 @@
 //! line of `N` costs `N / n` rows a grant at most, and none while its items fit into memory ([`ROOM`]).
 
 mod classes;
+mod filter;
 pub mod page;
+
+pub use filter::Filter;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::Claim;
 use crate::lines::page::{Page, Wanted};
 
-use punctual_base::ids::{ExecutionId, Kind, TenantNo};
+use punctual_base::ids::{ExecutionId, Kind};
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::LineValue;
 use punctual_model::execution::Labels;
@@ -47,40 +49,6 @@ const NOTES_MAX: usize = 4_096;
 
 /// Place in a line: rank (9 − priority), time in the key, id.
 pub type Order = (u8, Timestamp, ExecutionId);
-
-/// What a worker takes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Filter {
-    /// Handlers it has; `None`: all.
-    pub kinds: Option<BTreeSet<Kind>>,
-    /// What it shows to `requires`.
-    pub labels: Labels,
-    /// Tenants whose work it may get; `None`: all.
-    pub tenants: Option<BTreeSet<TenantNo>>,
-}
-
-impl Filter {
-    /// What a claim asks for.
-    #[must_use]
-    pub fn of(claim: &Claim) -> Self {
-        let kinds = claim.kinds.as_ref();
-        Self {
-            kinds: kinds.map(|kinds| kinds.iter().cloned().collect()),
-            labels: claim.labels.clone(),
-            tenants: claim.tenants.clone(),
-        }
-    }
-
-    /// Whether the worker may take work of this kind that requires these labels. It may show several values (`ann,bob`) or all (`*`).
-    #[must_use]
-    pub fn admits(&self, kind: &Kind, requires: &Labels) -> bool {
-        let has = |(name, value): (&String, &String)| {
-            let shown = self.labels.get(name);
-            shown.is_some_and(|s| s == value || s == "*" || s.split(',').any(|one| one == value))
-        };
-        self.kinds.as_ref().is_none_or(|k| k.contains(kind)) && requires.iter().all(has)
-    }
-}
 
 /// What holds a class back while others may go.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

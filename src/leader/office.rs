@@ -96,7 +96,6 @@ pub(super) enum Origin {
         operation: OperationId,
         items: usize,
     },
-    /// A renewal of office.
     Renewal,
     Nobody,
 }

@@ -12,6 +12,7 @@ use super::compare;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
+use super::progress::Progress;
 use crate::crontab::{self, Job, Known, Plan};
 use crate::import::{self, Context, Entry, Format, Reading};
 use punctual_base::rule::{RuleSpec, When};
@@ -90,7 +91,11 @@ pub(super) async fn run(
     let entries: Vec<&Entry> = files.iter().flat_map(|f| &f.reading.entries).collect();
     within_bound(entries.len())?;
     let outcomes = match reached {
-        true => server::send(&entries, &earlier, args.apply, &client).await?,
+        true => {
+            let sending = server::send(&entries, &earlier, args.apply, &client);
+            let look = async || (None, format!("sending {} schedules", entries.len()));
+            Progress::new(output).during(sending, look).await?
+        }
         false => Vec::new(),
     };
     let refused = outcomes.iter().any(|o| o.outcome.is_none())
