@@ -159,8 +159,9 @@ impl PeerTransport for TcpTransport {
 async fn is_refused(address: &str) -> bool {
     for pause in PROBES {
         match timeout(CONNECT, TcpStream::connect(address)).await {
-            Ok(Ok(_taken)) => sleep(Duration::from_millis(pause)).await,
-            Ok(Err(error)) => return error.kind() == io::ErrorKind::ConnectionRefused,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
+            // A listener that is being closed takes a connection, or takes and resets it.
+            Ok(_) => sleep(Duration::from_millis(pause)).await,
             Err(_) => return false,
         }
     }
