@@ -89,6 +89,12 @@ async fn answer(api: Arc<Api>, visit: Visit, recent: Arc<Recent>) -> Reply {
         Ok(reply) => reply,
         Err(refused) => pages::refused(&visitor, refused).await,
     };
+    if visitor.is_refresh() {
+        reply = reply.with(
+            "x-refresh-after-ms",
+            recent.next_turn().as_millis().to_string(),
+        );
+    }
     if visitor.method() == "HEAD" {
         reply.body = bytes::Bytes::new();
     }

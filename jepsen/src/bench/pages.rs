@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Map, Value, json};
-use tokio::time::{Instant, interval, sleep};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use crate::bench::load::{post, spread, submit_batches};
 use crate::bench::report::{per_item, percentiles};
@@ -103,17 +104,33 @@ pub async fn pages(cluster: &Cluster, count: usize) -> Result<(String, Value), S
 
 /// What the servers take of one core while so many browsers have the overview open.
 async fn cpu_percent(cluster: &Cluster, api: &Api, viewers: u32) -> Result<f64, String> {
-    let (before, end) = (cluster.usage().cpu_ms, Instant::now() + REFRESH * ROUNDS);
-    let mut turns = interval(REFRESH / viewers.max(1));
-    for _ in 0..viewers * ROUNDS {
-        turns.tick().await;
-        api.at_with(0, Method::GET, "/", None, &[("sec-fetch-dest", "empty")])
-            .await?
-            .success()?;
+    let mut browsers = JoinSet::new();
+    for viewer in 0..viewers {
+        browsers.spawn(keep_open(api.clone(), REFRESH * viewer / viewers));
     }
-    tokio::time::sleep_until(end).await;
-    Ok(per_item(
-        cluster.usage().cpu_ms - before,
-        (REFRESH * ROUNDS).as_secs() * 10,
-    ))
+    // Until all have come and have their turns.
+    sleep(REFRESH * 2).await;
+    let before = cluster.usage().cpu_ms;
+    sleep(REFRESH * ROUNDS).await;
+    match browsers.try_join_next() {
+        Some(ended) => Err(format!("a viewer got no page: {ended:?}")),
+        None => Ok(per_item(
+            cluster.usage().cpu_ms - before,
+            (REFRESH * ROUNDS).as_secs() * 10,
+        )),
+    }
+}
+
+/// Asks for news as the console's script does.
+async fn keep_open(api: Api, mut pause: Duration) -> Result<(), String> {
+    loop {
+        sleep(pause).await;
+        let answer = api
+            .at_with(0, Method::GET, "/", None, &[("sec-fetch-dest", "empty")])
+            .await?;
+        pause = REFRESH.max(Duration::from_millis(
+            answer.number("x-refresh-after-ms").unwrap_or(0),
+        ));
+        answer.success()?;
+    }
 }

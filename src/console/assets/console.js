@@ -37,7 +37,7 @@ async function news() {
       part.querySelectorAll('details').forEach((it, place) => { if (place in open) it.open = open[place]; });
     }
     shownAt = Date.now();
-    pause = every;
+    pause = Math.max(every, Number(answer.headers.get('x-refresh-after-ms')));
   } catch {
     pause = Math.min(pause * 2, 120000);
   }
