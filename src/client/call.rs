@@ -168,7 +168,12 @@ impl Call {
         if !busy && !under_way {
             return Verdict::Refused(Error::Problem(Box::new(problem)));
         }
-        let retry_after = response.retry_after();
+        // A change of leader is over long before the one second that is the least a header can say.
+        let is_brief = matches!(
+            problem.code.as_str(),
+            "stopping" | "no_leader" | "outcome_unknown"
+        );
+        let retry_after = response.retry_after().filter(|_| !is_brief);
         Verdict::Again {
             error: if busy {
                 Error::Unavailable {
