@@ -49,7 +49,7 @@ pub(super) enum Verb {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Take a snapshot on the node that answers.
+    /// Shorten the log of the node that answers by a snapshot. For a backup: punctual backup create.
     Snapshot,
     /// Vouch for the leader's wall clock as it is now, when nobody else confirms it.
     AcceptClock,

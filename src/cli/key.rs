@@ -25,7 +25,7 @@ pub(super) enum Verb {
     },
     /// Show its limits, and what it holds back.
     Get {
-        /// The key.
+        /// As schedules and executions name it.
         key: String,
     },
 }

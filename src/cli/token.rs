@@ -61,7 +61,7 @@ pub(super) struct Create {
     /// End it after this long (default: it holds until it is revoked).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     expires_in: Option<Duration>,
-    /// Make it from the token that this command sends: it may no more, and ends with that one, after 12 hours at the latest
+    /// Make it from the token that this command sends: it has no more rights, and ends with that one, after 12 hours at the latest
     /// unless told otherwise.
     #[arg(long)]
     mint: bool,

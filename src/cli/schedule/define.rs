@@ -100,7 +100,7 @@ struct Fields {
     /// What happens to an occurrence that is too late: skip, fire_latest, fire_all.
     #[arg(long, value_name = "POLICY")]
     misfire: Option<String>,
-    /// What happens beside an open execution: allow, skip, …
+    /// What happens beside an open execution: allow, skip, buffer_one, buffer, cancel_running.
     #[arg(long, value_name = "POLICY")]
     overlap: Option<String>,
     /// Longest time of one attempt.
