@@ -84,6 +84,36 @@ impl Node {
 }
 
 #[test]
+fn the_pages_on_feed_and_history_do_what_they_say() {
+    let node = Node::start();
+    let run = |page: &str| {
+        let blocks = page.split("```sh\n").skip(1);
+        let blocks = blocks.filter_map(|block| block.split_once("```"));
+        blocks.map(|(code, _)| node.shell(code)).collect::<String>()
+    };
+    let said = run(include_str!("../docs/feed.md")) + &run(include_str!("../docs/history.md"));
+    for words in [
+        "execution.created  default  welcome-17",
+        "invoice-4711  cancelled",
+        "audit.jsonl: intact",
+        "acme is closed",
+    ] {
+        assert!(said.contains(words), "{words}\n{said}");
+    }
+    for (edit, words) in [
+        (
+            "s/duplicate/duplicata/",
+            "(execution.cancel acme/invoice-4711",
+        ),
+        ("2d", "link 3 does not follow"),
+        ("$d", "no link has the hash"),
+    ] {
+        let head = "$(punctual audit verify -f audit.jsonl | sed 's/.*head //')";
+        node.says(&format!("sed '{edit}' audit.jsonl > forged; ! punctual audit verify -f forged --expect {head}"), words);
+    }
+}
+
+#[test]
 fn what_failed_is_seen_and_runs_again() {
     let node = Node::start();
     node.shell(
@@ -98,6 +128,11 @@ fn what_failed_is_seen_and_runs_again() {
     let retry = "punctual execution retry --state dead_lettered --since 1h --queue mail";
     node.says(&format!("{retry} --dry-run"), "2 would be dealt with");
     node.says(&format!("{retry} --wait"), "2 made");
+    node.says(&format!("{retry} --dry-run"), "0 would be dealt with\n");
+    node.says(
+        &format!("! {retry} --until 2h"),
+        "is later than the end of the range",
+    );
     node.says(
         "! punctual execution retry --state ready",
         "name other executions by their ids",

@@ -43,6 +43,7 @@ pub const HEADERS: &[&str] = &[
     "idempotency-key",
     "if-match",
     "if-none-match",
+    "last-event-id",
     "traceparent",
 ];
 

@@ -3,6 +3,8 @@
 //! Callers: `convert` and handlers fill in what is missing; `openapi` shows it. Defaults that are stored are those of
 //! `model`. Invariant: no other place of the API names a default.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::convert::{brake, policy, rule};
@@ -54,6 +56,10 @@ pub(crate) const PAGE_SIZE: u64 = 100;
 pub(crate) const OPERATION_RATE: u32 = 200;
 /// Share of failures above which an operation pauses itself, in percent.
 pub(crate) const MAX_FAILED: u32 = 50;
+/// How long events of the change feed are kept.
+pub(crate) const FEED_RETENTION: Millis = Millis::days(1);
+/// How long the data of a deleted tenant stays.
+pub(crate) const TENANT_HOLD: Millis = Millis::days(1);
 /// Whether a new member votes as soon as it has the log.
 pub(crate) const VOTER: bool = true;
 /// Time zone of a rule.
@@ -65,6 +71,35 @@ pub(crate) fn filled() -> Vec<(&'static str, Value)> {
     all.extend(definitions());
     all.extend(calls());
     all
+}
+
+/// Every default by its name, for `GET /v1/limits`.
+pub(crate) fn served() -> BTreeMap<String, wire::Json> {
+    let mut all = filled();
+    all.push((
+        "RotateToken",
+        json!({"keep_old": Span(Millis(OLD_SECRET_MS))}),
+    ));
+    all.push((
+        "MintToken",
+        json!({"expires_in": Span(Millis(MINTED_LIFE_MS))}),
+    ));
+    all.push(("OverlapPolicy", json!({"buffer": OVERLAP_BUFFER})));
+    all.push(("Notify", json!({"kind": NOTICE_KIND})));
+    all.push(("query", json!({"hold": Span(TENANT_HOLD)})));
+    for (name, _, default) in crate::openapi::fields::PARAMS {
+        all.push(("query", json!({*name: default})));
+    }
+    let mut served = BTreeMap::new();
+    for (of, fields) in &all {
+        for (field, value) in fields.as_object().into_iter().flatten() {
+            let value = wire::Json::from_value(value)
+                .ok()
+                .filter(|value| !value.is_null());
+            served.extend(value.map(|value| (format!("{of}.{field}"), value)));
+        }
+    }
+    served
 }
 
 fn policies() -> Vec<(&'static str, Value)> {
@@ -110,6 +145,10 @@ fn definitions() -> Vec<(&'static str, Value)> {
         ),
         ("Queue", json!({"order": wire::QueueOrder::default()})),
         ("QueueRetention", retention),
+        (
+            "Feed",
+            json!({"enabled": true, "retention": Span(FEED_RETENTION)}),
+        ),
         (
             "Schedule",
             json!({"queue": queue.as_str(), "priority": PRIORITY, "past": past}),

@@ -214,6 +214,7 @@ impl Api {
         let fresh = Freshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
         match route.access {
+            Access::Local if call.dry_run()? => self.rehearse(route, call).await,
             Access::Local => self.handle(route, call).await,
             Access::Read if !waits => self.read(route, call, fresh).await,
             _ if self.leader.in_office() => {

@@ -129,6 +129,8 @@ pub struct Api {
     access: access::Notes,
     /// Places for backups on their way.
     backups: Arc<Semaphore>,
+    /// Places for consumers of the change feed.
+    consumers: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn Pages>>,
     stopping: AtomicBool,
     stop_told: Notify,
@@ -156,6 +158,9 @@ impl Api {
             locks: Locks::default(),
             access: access::Notes::default(),
             backups: Arc::new(Semaphore::new(handlers::backup::SENT_MAX)),
+            consumers: Arc::new(Semaphore::new(
+                punctual_wire::limits::FEED_CONSUMERS.longest(),
+            )),
             pages: OnceLock::new(),
             stopping: AtomicBool::new(false),
             stop_told: Notify::new(),

@@ -87,6 +87,8 @@ codes! {
     NotDeadLettered: "not_dead_lettered", 409, false, "The execution is no dead letter.";
     ExecutionLeased: "execution_leased", 409, true, "A worker has the execution.";
     QueueInUse: "queue_in_use", 409, false, "The queue holds work, or a schedule names it.";
+    TenantDeleting: "tenant_deleting", 409, false, "The tenant is being deleted.";
+    FeedDisabled: "feed_disabled", 409, false, "The change feed is off.";
     Protected: "protected", 409, false, "It always exists.";
     Contended: "contended", 409, true, "Others kept changing the object; nothing was done.";
     IdempotencyInProgress: "idempotency_in_progress", 409, true,
@@ -97,6 +99,7 @@ codes! {
     UpgradeUnfinished: "upgrade_unfinished", 409, true,
         "Not every node runs a version that knows what the request uses.";
     ClockNotManual: "clock_not_manual", 409, false, "The clock of this node moves by itself.";
+    EventsGone: "events_gone", 410, false, "The change feed cannot resume from this position without a gap.";
     RevisionMismatch: "revision_mismatch", 412, false, "The object has another revision.";
     BodyTooLarge: "body_too_large", 413, false, "The body is larger than allowed.";
     PayloadTooLarge: "payload_too_large", 413, false, "A payload, result or progress is larger than allowed.";

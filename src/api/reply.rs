@@ -36,15 +36,15 @@ pub struct Reply {
 /// The rest of a body, made while it is sent. Clones are the same one; whoever takes it first has it.
 #[derive(Clone, Debug)]
 pub struct Pieces {
-    /// Bytes in all. Fewer come when something goes wrong on the way, and whoever reads notices.
-    pub total: u64,
+    /// Bytes in all, if it has an end. Fewer come when something goes wrong on the way, and whoever reads notices.
+    pub total: Option<u64>,
     source: Arc<Mutex<Option<mpsc::Receiver<io::Result<Bytes>>>>>,
 }
 
 impl Pieces {
     /// `total` bytes that come out of `source`.
     #[must_use]
-    pub fn new(total: u64, source: mpsc::Receiver<io::Result<Bytes>>) -> Self {
+    pub fn new(total: Option<u64>, source: mpsc::Receiver<io::Result<Bytes>>) -> Self {
         Self {
             total,
             source: Arc::new(Mutex::new(Some(source))),
@@ -90,12 +90,15 @@ impl Reply {
     /// A long body.
     #[must_use]
     pub fn pieces(content_type: &str, pieces: Pieces) -> Self {
-        let total = pieces.total.to_string();
+        let total = pieces.total;
         let reply = Self {
             pieces: Some(pieces),
             ..Self::raw(200, content_type, Bytes::new())
         };
-        reply.with("content-length", total)
+        match total {
+            Some(total) => reply.with("content-length", total.to_string()),
+            None => reply,
+        }
     }
 
     /// No body (204).

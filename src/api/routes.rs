@@ -81,15 +81,15 @@ pub const READ_PARAMS: &[Param] = &[
     ),
 ];
 
-/// Parameters of every write.
-pub const WRITE_PARAMS: &[Param] = &[
-    param(
-        "dry_run",
-        "boolean",
-        "Validates and answers what would happen; changes nothing. `?dry_run` alone means `true`.",
-    ),
-    param("reason", "string", "Why, for the audit log."),
-];
+/// Every call that may change something has it, without asking.
+const DRY_RUN: Param = param(
+    "dry_run",
+    "boolean",
+    "Validates and answers what would happen; changes nothing. `?dry_run` alone means `true`.",
+);
+
+/// Parameters of every write to the log.
+pub const WRITE_PARAMS: &[Param] = &[param("reason", "string", "Why, for the audit log.")];
 
 /// Parameters of every list.
 pub const LIST_PARAMS: &[Param] = &[
@@ -177,6 +177,7 @@ impl Route {
         id: &'static str,
         handler: Handler,
     ) -> Self {
+        let may_change = method != "GET" && !pattern.ends_with(":preview");
         Self {
             method,
             pattern,
@@ -190,7 +191,7 @@ impl Route {
             waits: Waits::Never,
             is_vital: false,
             lists: false,
-            params: Vec::new(),
+            params: Vec::from_iter(may_change.then_some(DRY_RUN)),
             any_time: false,
             adds_work: false,
             keyed: false,
@@ -217,6 +218,7 @@ impl Route {
     pub fn reads(mut self) -> Self {
         self.access = Access::Read;
         self.needs = self.needs.or(Some(Right::Read));
+        self.params.retain(|param| *param != DRY_RUN);
         self.params.extend_from_slice(READ_PARAMS);
         self
     }

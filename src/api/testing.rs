@@ -37,6 +37,8 @@ pub(crate) struct SaidConsensus {
     pub(crate) barrier: Mutex<Option<BarrierError>>,
     /// How often a barrier was asked for.
     pub(crate) barriers: AtomicU64,
+    /// How often members, leader or log were to be changed.
+    pub(crate) changes: AtomicU64,
 }
 
 impl Consensus for SaidConsensus {
@@ -74,23 +76,28 @@ impl Consensus for SaidConsensus {
         _: u64,
         _: NodeAddress,
     ) -> BoxFuture<'static, Result<(), MembershipError>> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
         futures::future::ready(Ok(())).boxed()
     }
 
     fn promote(&self, _: u64) -> BoxFuture<'static, Result<(), MembershipError>> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
         futures::future::ready(Ok(())).boxed()
     }
 
     fn remove(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
         let refused = || Err(MembershipError::Refused("it is the last voter".into()));
         futures::future::ready(if id == 1 { refused() } else { Ok(()) }).boxed()
     }
 
     fn transfer_leader(&self, _: Option<u64>) -> BoxFuture<'static, bool> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
         futures::future::ready(true).boxed()
     }
 
     fn trigger_snapshot(&self) -> BoxFuture<'static, ()> {
+        self.changes.fetch_add(1, Ordering::SeqCst);
         futures::future::ready(()).boxed()
     }
 

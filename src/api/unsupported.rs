@@ -15,7 +15,6 @@ pub const CALLS: &[(&str, &str, &str)] = &[
         "/v1/tenants/{tenant}/keys/{key}:resume",
         "pauses of concurrency keys (set max_leased to 0)",
     ),
-    ("DELETE", "/v1/tenants/{tenant}", "deletion of tenants"),
     (
         "PUT",
         "/v1/tenants/{tenant}/calendars/{calendar}",
@@ -29,5 +28,4 @@ pub const CALLS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/tenants/{tenant}/calendars", "named calendars"),
     ("GET", "/v1/tzdata", "zone data releases by API"),
     ("PUT", "/v1/tzdata", "zone data releases by API"),
-    ("GET", "/v1/events", "the change feed"),
 ];

@@ -56,6 +56,7 @@ bounds! {
     BATCH_ITEMS: 1 ..= 1_000 "items", "Items of a batch call, and leases of one worker call.";
     PAGE_SIZE: 1 ..= 1_000 "items", "Items of a page.";
     PAGE_BYTES: 0 ..= 4_194_304 "bytes", "A page, about; it ends there with a cursor, after one item at least.";
+    PAGE_ROWS: 0 ..= 10_000 "items", "Rows that one page looks at; it ends there with a cursor, even if empty.";
     WAIT_MS: 0 ..= 60_000 "ms", "How long a call may wait (claims, results).";
     LEASE_MS: 1_000 ..= 86_400_000 "ms", "Length of a lease.";
     START_CONFIRMATION_MS: 100 ..= 10_000 "ms", "Time to confirm a start.";
@@ -109,7 +110,19 @@ bounds! {
     LIMIT_VALUE: 0 ..= 9_007_199_254_740_991 "items", "Any limit or quota.";
     RATE_COUNT: 1 ..= 1_000_000 "items", "Count and burst of a rate.";
     RATE_PER_MS: 1 ..= 86_400_000 "ms", "Span of a rate.";
-    RETENTION_MS: 3_600_000 ..= 34_560_000_000 "ms", "Retention of final executions.";
+    RETENTION_MS: 3_600_000 ..= 34_560_000_000 "ms", "Retention of final executions, and of the change feed.";
+    AUDIT_RETENTION_MS: 0 ..= 7_776_000_000 "ms", "How long audit records are kept.";
+    ATTEMPTS_KEPT: 0 ..= 20 "items", "Attempts that an execution shows: the first and the latest ones.";
+    GENERATIONS_KEPT: 0 ..= 100 "items", "Definitions of a schedule that are kept.";
+    FEED_CONSUMERS: 0 ..= 256 "items", "Streams and polls of the change feed that one node serves at a time.";
+    TENANT_HOLD_MS: 0 ..= 7_776_000_000 "ms", "Time before a deleted tenant's data is removed.";
+    TENANTS_MAX: 0 ..= 10_000 "items", "Tenants of the cluster.";
+    QUEUES_MAX: 0 ..= 10_000 "items", "Queues of the cluster.";
+    PAUSED_KINDS_MAX: 0 ..= 1_000 "items", "Kinds that are paused at a time.";
+    TOKENS_MAX: 0 ..= 10_000 "items", "Tokens of the cluster.";
+    TOKENS_MINTED: 0 ..= 100 "items", "Tokens that one token has minted.";
+    OPERATIONS_MAX: 0 ..= 10 "items", "Operations that a tenant has under way.";
+    OPERATIONS_KEPT: 0 ..= 1_000 "items", "Operations of the cluster, ended ones included.";
     TOKEN_NAMES: 1 ..= 100 "items", "Names and prefixes of tenants, or of queues, that one token reaches.";
     TOKEN_LIFE_MS: 1_000 ..= 315_360_000_000 "ms", "How long a token holds, when it ends by itself.";
     TOKEN_OVERLAP_MS: 0 ..= 2_592_000_000 "ms", "How long the former secret of a token still holds.";
@@ -166,6 +179,7 @@ fields! {
     DiscardDeadLetters { execution_ids: BATCH_ITEMS, }
     FailItem { retry_in_ms: BACKOFF_MS, }
     FailLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
+    Feed { retention: RETENTION_MS, }
     HttpCall { timeout: TIMEOUT_MS, }
     KeyLimits { max_leased: KEY_LEASED, }
     MisfirePolicy {

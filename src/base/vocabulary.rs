@@ -117,6 +117,8 @@ words! {
         Backfill: "backfill",
         /// Changes settings of schedules.
         UpdateSchedules: "update_schedules",
+        /// Deletes a tenant with all that it has.
+        DeleteTenant: "delete_tenant",
     }
 
     /// How a leased execution is cancelled.

@@ -207,6 +207,9 @@ pub(super) enum Noun {
     /// What people changed, and why.
     #[command(subcommand)]
     Audit(audit::Verb),
+    /// The change feed: every change, in order, for other programs.
+    #[command(subcommand)]
+    Feed(super::feed::Verb),
     /// The cluster: status and members.
     #[command(subcommand)]
     Cluster(cluster::Verb),

@@ -1,13 +1,16 @@
 //! `punctual audit …`
 
+mod chain;
+
 use clap::{Args, Subcommand};
 
+use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use punctual_client::{AuditFilter, Client};
+use punctual_client::AuditFilter;
 use punctual_wire::AuditRecord;
 
 /// Verbs of `audit`.
@@ -15,6 +18,10 @@ use punctual_wire::AuditRecord;
 pub(super) enum Verb {
     /// Show what people changed, newest first.
     List(List),
+    /// Check the hash chain on each node of --server, or in an export; exit code 1 if it is broken.
+    Verify(chain::Verify),
+    /// Print the whole log with its hash chain as JSON lines, oldest link first.
+    Export,
 }
 
 /// Filters of `audit list`.
@@ -39,8 +46,17 @@ pub(super) struct List {
     page: PageArgs,
 }
 
-pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
-    let Verb::List(list) = verb;
+pub(super) async fn run(
+    verb: Verb,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let client = &connection.client()?;
+    let list = match verb {
+        Verb::List(list) => list,
+        Verb::Verify(verify) => return chain::verify(&verify, connection, output).await,
+        Verb::Export => return chain::export(client, output).await,
+    };
     let fetch = |size, cursor| {
         let filter = AuditFilter {
             tenant: list.of_tenant.clone(),

@@ -12,6 +12,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("/timeouts/attempt", "attempt-timeout"),
     ("/execution_id", "id"),
     ("/labels", "label"),
+    ("/filter/due_from", "since"),
+    ("query:due_from", "since"),
     ("/http/url", "post"),
     ("/http/url", "get"),
     ("/http/url", "call"),

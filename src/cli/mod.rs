@@ -28,6 +28,7 @@ mod execution;
 pub mod exit;
 mod explain;
 mod failure;
+mod feed;
 mod help;
 mod http_call;
 mod import;
@@ -169,7 +170,8 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Tenant(verb) => tenant::run(verb, &client, output).await,
         Noun::Status => status::run(&client, output).await,
         Noun::Token(verb) => token::run(verb, &client, output).await,
-        Noun::Audit(verb) => audit::run(verb, &client, output).await,
+        Noun::Audit(verb) => audit::run(verb, connection, output).await,
+        Noun::Feed(verb) => feed::run(verb, &client, output).await,
         Noun::Cluster(verb) => cluster::run(verb, &client, output).await,
         Noun::Preview(rule) => preview::run(rule, &client, output).await,
         Noun::Import(what) => import::run(what, connection, output).await,

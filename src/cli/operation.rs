@@ -313,7 +313,8 @@ fn begun(answer: &Answer<Operation>, output: &Output) {
     output.answer(answer, |o| {
         let count = count(o.matched, o.at_least);
         let Some(id) = &o.operation else {
-            output.line(&format!("{count} would be dealt with, such as"));
+            let such_as = if o.sample.is_empty() { "" } else { ", such as" };
+            output.line(&format!("{count} would be dealt with{such_as}"));
             for one in &o.sample {
                 output.line(&format!("  {one}"));
             }
@@ -383,6 +384,7 @@ fn show(o: &Operation, output: &Output) {
         ("filter", filter(&o.filter)),
         ("from", shown(o.from)),
         ("to", shown(o.to)),
+        ("held until", shown(o.hold_until)),
         ("done", o.done.to_string()),
         ("refused", o.refused.to_string()),
         ("left", count(o.left, o.at_least)),

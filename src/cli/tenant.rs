@@ -11,7 +11,7 @@ use super::failure::Failure;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::Client;
-use punctual_wire::{Pause, Tenant};
+use punctual_wire::{Pause, Span, Tenant};
 
 /// Verbs of `tenant`. The option --tenant of other commands names the one that they work in.
 #[derive(Debug, Subcommand)]
@@ -25,6 +25,8 @@ pub(super) enum Verb {
     },
     /// Show all.
     List(PageArgs),
+    /// Close a tenant now, and remove all that it has after a hold.
+    Delete(Delete),
     /// Fire and grant nothing of it until resumed.
     Pause {
         /// Its name.
@@ -40,6 +42,22 @@ pub(super) enum Verb {
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
+}
+
+/// What `tenant delete` is given.
+#[derive(Debug, Args)]
+pub(super) struct Delete {
+    /// Its name.
+    name: String,
+    /// How long nothing is removed, so that an abort loses nothing; a day by default.
+    #[arg(long, value_name = "DURATION")]
+    hold: Option<Span>,
+    /// Why.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Say what would be removed; change nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// What `tenant put` is given.
@@ -62,11 +80,21 @@ pub(super) struct Put {
     /// Most open executions.
     #[arg(long, value_name = "N")]
     open_executions_max: Option<u64>,
+    /// How long executions that succeeded are kept, unless their queue says.
+    #[arg(long, value_name = "DURATION")]
+    keep_succeeded: Option<String>,
+    /// The same for dead letters.
+    #[arg(long, value_name = "DURATION")]
+    keep_dead_lettered: Option<String>,
+    /// The same for cancelled and expired ones.
+    #[arg(long, value_name = "DURATION")]
+    keep_other: Option<String>,
 }
 
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
     match verb {
         Verb::Put(put) => self::put(put, client, output).await?,
+        Verb::Delete(delete) => self::delete(&delete, client, output).await?,
         Verb::Get { name } => {
             let answer = client.get_tenant(&name).await?;
             output.answer(&answer, |tenant| show(tenant, output));
@@ -98,6 +126,9 @@ async fn put(put: Put, client: &Client, output: &Output) -> Result<(), Failure> 
     body.set("max_leased", put.max_leased);
     body.set("schedules_max", put.schedules_max);
     body.set("open_executions_max", put.open_executions_max);
+    body.set_in("retention", "succeeded", put.keep_succeeded);
+    body.set_in("retention", "dead_lettered", put.keep_dead_lettered);
+    body.set_in("retention", "other", put.keep_other);
     let answer = client.put_tenant(&put.name, &body).await?;
     output.answer(&answer, |_| {
         let outcome = answer.outcome.as_deref().unwrap_or("stored");
@@ -106,9 +137,32 @@ async fn put(put: Put, client: &Client, output: &Output) -> Result<(), Failure> 
     Ok(())
 }
 
+async fn delete(delete: &Delete, client: &Client, output: &Output) -> Result<(), Failure> {
+    let (name, reason) = (&delete.name, delete.reason.as_deref());
+    let answer = client
+        .delete_tenant(name, delete.hold, reason, delete.dry_run)
+        .await?;
+    output.answer(&answer, |it| {
+        let what = format!(
+            "{} schedules and open executions, and all history",
+            it.matched
+        );
+        let from = super::occurrence::shown(it.hold_until);
+        let Some(id) = &it.operation else {
+            return output.line(&format!("{name} would be removed from {from} on: {what}"));
+        };
+        output.line(&format!(
+            "{name} is closed, and will be removed from {from} on: {what}"
+        ));
+        output.note(&format!("to keep it: punctual operation abort {id}"));
+    });
+    Ok(())
+}
+
 fn state(tenant: &Tenant) -> &'static str {
     let status = tenant.status.as_ref();
     match status.is_some_and(|status| status.paused.is_some()) {
+        _ if status.is_some_and(|status| status.deletion.is_some()) => "deleting",
         true => "paused",
         false => "active",
     }
@@ -123,6 +177,8 @@ fn row(tenant: &Tenant) -> Vec<String> {
 fn show(tenant: &Tenant, output: &Output) {
     let bound = |n: Option<u64>| n.map_or_else(|| "no bound".into(), |n| n.to_string());
     let weight = tenant.weight.map(|n| n.to_string()).unwrap_or_default();
+    let kept = tenant.retention.clone().unwrap_or_default();
+    let span = |span: Option<Span>| span.map(|span| span.to_string()).unwrap_or_default();
     output.record(&[
         ("tenant", tenant.tenant.clone().unwrap_or_default()),
         ("state", state(tenant).to_owned()),
@@ -130,6 +186,9 @@ fn show(tenant: &Tenant, output: &Output) {
         ("max leased", bound(tenant.max_leased)),
         ("schedules", bound(tenant.schedules_max)),
         ("open executions", bound(tenant.open_executions_max)),
+        ("keeps succeeded", span(kept.succeeded)),
+        ("keeps dead letters", span(kept.dead_lettered)),
+        ("keeps others", span(kept.other)),
         ("revision", tenant.revision.clone().unwrap_or_default()),
     ]);
 }

@@ -26,6 +26,12 @@ pub struct ExecutionFilter {
     pub due_from: Option<Instant>,
     /// Only executions that were due before this instant.
     pub due_to: Option<Instant>,
+    /// Only executions that ended at or after this instant.
+    pub finished_from: Option<Instant>,
+    /// Only executions that ended before this instant.
+    pub finished_to: Option<Instant>,
+    /// Only ids that begin with this.
+    pub prefix: Option<String>,
     /// What lists of schedules and of executions share.
     pub list: ListFilter,
 }
@@ -115,7 +121,10 @@ impl Client {
         let call = call.query("schedule", filter.schedule.as_deref());
         let call = call
             .query("due_from", filter.due_from)
-            .query("due_to", filter.due_to);
+            .query("due_to", filter.due_to)
+            .query("finished_from", filter.finished_from)
+            .query("finished_to", filter.finished_to)
+            .query("prefix", filter.prefix.as_deref());
         let call = call.query("operation", filter.operation.as_deref());
         self.call(call.query("group", filter.group.as_deref()))
             .await

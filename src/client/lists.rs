@@ -1,7 +1,7 @@
 //! What lists have in common, and the audit log.
 
 use super::{Answer, Call, Client, Error, Method};
-use punctual_wire::{AuditRecord, Page};
+use punctual_wire::{AuditLink, AuditRecord, Page};
 
 /// Which schedules or executions a list shows.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +61,18 @@ pub struct AuditFilter {
 }
 
 impl Client {
+    /// One page of the audit chain, oldest link first, as the answering node checks it.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn list_audit_chain(
+        &self,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<AuditLink>>, Error> {
+        self.call(paged("/v1/audit/chain", page_size, cursor)).await
+    }
+
     /// One page of the audit log, newest first. Records are kept for 90 days.
     ///
     /// # Errors

@@ -218,6 +218,9 @@ pub fn next_step(
     row: &Operation,
 ) -> Result<Option<StepOperation>, Fault> {
     let making = Making::new(replica, rules, now, row)?;
+    if row.deletion.is_some() {
+        return Ok(Some(making.step(Vec::new(), None)));
+    }
     if let Some(range) = row.spec.range {
         return making.backfill(replica, range);
     }

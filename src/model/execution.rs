@@ -19,7 +19,7 @@ use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{AttemptOutcome, Cause, ExecutionState, FinalReason};
 
 /// Attempts kept in full with an execution: the first one and the latest others.
-pub const ATTEMPTS_KEPT_MAX: usize = 20;
+pub const ATTEMPTS_KEPT_MAX: usize = punctual_base::limits::ATTEMPTS_KEPT.longest();
 /// Leases of one execution that may be given back without a delay before it has to back off. They never spend an attempt.
 pub const RELEASES_AT_ONCE_MAX: u32 = 100;
 /// Payloads up to this many bytes are stored inside the row of an open execution; a final one holds any.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::execution::{Cause, ExecutionState, FinalReason};
 use crate::schedule::SkipRecord;
-use punctual_base::ids::{ExecutionId, Kind, QueueNo};
+use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantId, TenantNo};
 use punctual_base::time::Timestamp;
 
 /// One outcome of a schedule's nominal times.
@@ -76,6 +76,30 @@ pub struct AuditRecord {
     pub action: String,
     /// Name of the object (`tenant/schedule`, `queue`, …).
     pub target: String,
+}
+
+/// The audit chain after some link; all zeros before the first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChainPoint {
+    /// Links so far.
+    pub number: u64,
+    /// SHA-256 over the hash before it and the link's records.
+    pub hash: [u8; 32],
+}
+
+/// The audit records of one entry, tied to all before them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditLink {
+    pub point: ChainPoint,
+    /// Owner and slot of each record, in order: the rest of its key is the link's.
+    pub records: Vec<(TenantNo, u32)>,
+}
+
+/// The name of a deleted tenant, for as long as it has audit records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeletedTenant {
+    pub number: TenantNo,
+    pub id: TenantId,
 }
 
 /// That a caller chose an execution id, and where the execution is.

@@ -22,6 +22,7 @@ pub mod cluster;
 pub mod command;
 pub mod due;
 pub mod execution;
+pub mod feed;
 pub mod history;
 pub mod lease;
 pub mod notice;

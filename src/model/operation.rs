@@ -12,14 +12,14 @@ use crate::command::outcome::Refusal;
 use crate::history::Actor;
 use crate::policy::{Overlap, PauseInfo, RetryPolicy, Timeouts};
 pub use punctual_base::ids::OperationId;
-use punctual_base::ids::{QueueId, Revision, ScheduleId, TenantNo};
+use punctual_base::ids::{QueueId, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{CancelMode, ExecutionState, OperationAction};
 
 /// Operations that a tenant may have under way.
-pub const UNDER_WAY_MAX: u64 = 10;
+pub const UNDER_WAY_MAX: u64 = punctual_base::limits::OPERATIONS_MAX.max;
 /// Operations that the cluster keeps; for one more, the oldest that has ended goes.
-pub const KEPT_MAX: usize = 1_000;
+pub const KEPT_MAX: usize = punctual_base::limits::OPERATIONS_KEPT.longest();
 /// How long one is kept after its end.
 pub const KEEP: Millis = Millis::days(30);
 /// Executions of one operation that are open at a time: more of them would stand in the way of other work.
@@ -95,6 +95,17 @@ pub struct OperationSpec {
     pub ramp: Millis,
     /// What an update changes.
     pub changes: Option<ScheduleChanges>,
+}
+
+/// What the deletion of a tenant remembers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantDeletion {
+    /// The operation is still shown when the tenant is gone.
+    pub tenant: TenantId,
+    /// Nothing is removed before this.
+    pub hold_until: Timestamp,
+    /// The pause that the tenant had, which an abort brings back.
+    pub paused: Option<PauseInfo>,
 }
 
 /// Where an operation stands.
@@ -181,6 +192,8 @@ pub struct Operation {
     pub resumed_from: Tally,
     /// Log time at which that was.
     pub resumed_at: Option<Timestamp>,
+    /// Set if it deletes its tenant.
+    pub deletion: Option<TenantDeletion>,
 }
 
 impl Operation {
@@ -207,6 +220,16 @@ impl Operation {
         let grown = passed.0.saturating_mul(rate.into()).checked_div(ramp.0);
         let grown = grown.and_then(|grown| u32::try_from(grown).ok());
         grown.map_or(rate, |grown| grown.min(rate)).max(1)
+    }
+
+    /// Whether it takes steps at `now`.
+    #[must_use]
+    pub fn goes_on(&self, now: Timestamp) -> bool {
+        let is_held = self
+            .deletion
+            .as_ref()
+            .is_some_and(|deletion| now < deletion.hold_until);
+        self.state == OperationState::Running && !is_held
     }
 
     /// How many executions it may make now.
@@ -268,6 +291,7 @@ mod tests {
             executions,
             resumed_from: Tally::default(),
             resumed_at: None,
+            deletion: None,
         }
     }
 

@@ -53,6 +53,11 @@ stored! {
     15, 1: crate::execution::FinalExecution;
     16, 1: crate::history::LedgerRow;
     17, 1: crate::history::AuditRecord;
+    110, 1: crate::feed::FeedState;
+    111, 1: crate::feed::FeedRow;
+    112, 1: crate::history::ChainPoint;
+    113, 1: crate::history::AuditLink;
+    114, 1: crate::history::DeletedTenant;
     18, 1: outcome::IdempotencyRecord;
     19, 1: crate::history::ChosenId;
     20, 1: crate::history::UniqueHolder;

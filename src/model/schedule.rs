@@ -22,7 +22,7 @@ pub const PAUSED_BY_ITSELF: &str = "schedule";
 /// Most outcomes kept in [`ScheduleStatus::recent`].
 pub const RECENT_MAX: usize = 10;
 /// Most specifications kept for `…/generations`.
-pub const GENERATIONS_MAX: u64 = 100;
+pub const GENERATIONS_MAX: u64 = punctual_base::limits::GENERATIONS_KEPT.max;
 
 /// What to run: the template of a schedule's executions and the body of a submitted one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::policy::{PauseInfo, RateLimit};
-use punctual_base::ids::{Revision, TenantId};
+use crate::queue::QueueRetention;
+use punctual_base::ids::{OperationId, Revision, TenantId};
 use punctual_base::time::Timestamp;
 
 /// What a person defines.
@@ -21,6 +22,8 @@ pub struct TenantSpec {
     pub schedules_max: Option<u64>,
     /// Most open executions; `None`: no bound.
     pub open_executions_max: Option<u64>,
+    /// How long its final executions are kept where their queue does not say.
+    pub retention: Option<QueueRetention>,
 }
 
 impl Default for TenantSpec {
@@ -31,6 +34,7 @@ impl Default for TenantSpec {
             rate: None,
             schedules_max: None,
             open_executions_max: None,
+            retention: None,
         }
     }
 }
@@ -50,6 +54,8 @@ pub struct Tenant {
     pub revision: Revision,
     /// GCRA state of `rate`.
     pub rate_tat_ns: u64,
+    /// The operation that is deleting it. Until that ends it is paused, and nobody changes it.
+    pub deletion: Option<OperationId>,
 }
 
 /// What a tenant uses. Kept by apply, written once an entry.

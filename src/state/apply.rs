@@ -8,6 +8,7 @@
 use crate::context::Context;
 use crate::prefetch::{self, Rows};
 use crate::resident::Resident;
+use crate::tenant_deletion;
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
@@ -114,14 +115,22 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
     if context.state.cluster.office_term != context.term && !planted("deposed_leader_writes") {
         return Ok(Outcome::Refused(Refusal::NotInOffice));
     }
+    let carry_out = |context: &mut Context<'_>| match tenant_deletion::refusal(
+        context,
+        &envelope.command,
+        command,
+    ) {
+        Some(refusal) => Ok(Outcome::Refused(refusal)),
+        None => command.apply(context).map(settle),
+    };
     let Some(key) = envelope.idempotency else {
-        return Ok(settle(command.apply(context)?));
+        return carry_out(context);
     };
     let tenant = command.tenant(context.state).unwrap_or(NO_TENANT);
     if let Some(answer) = recall(context, tenant, key)? {
         return Ok(answer);
     }
-    let outcome = settle(command.apply(context)?);
+    let outcome = carry_out(context)?;
     if !matches!(outcome, Outcome::Refused(_)) && !planted("idempotency_key_forgotten") {
         remember(context, tenant, key, &outcome)?;
     }

@@ -1,17 +1,13 @@
-//! What a command checks before it changes anything, and the record that a person's change leaves.
+//! What a command checks before it changes anything.
 //!
 //! Callers: the command modules beside it. Invariants: a check changes nothing; a refusal names what broke.
 
 use crate::context::{Context, QUEUES_MAX, shift};
 use crate::gates::{Gate, Subject};
-use crate::history::KEEP_DEAD;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, TenantNo};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::{Quota, Refusal};
-use punctual_model::history::AuditRecord;
-use punctual_model::retention::RetentionClass;
-use punctual_store::{Family, keys};
 
 /// Compares what a write demands with the object's present revision (`None`: it does not exist).
 ///
@@ -36,10 +32,10 @@ impl Context<'_> {
     pub fn queue_admits(&self, queue: &QueueId, tenant: TenantNo) -> Result<(), Refusal> {
         let Some(no) = self.queue(queue) else {
             let current = self.state.queues.len() as u64;
-            if current >= u64::from(QUEUES_MAX) {
+            if current >= QUEUES_MAX {
                 return Err(Refusal::QuotaExceeded {
                     quota: Quota::Queues,
-                    limit: u64::from(QUEUES_MAX),
+                    limit: QUEUES_MAX,
                     current,
                 });
             }
@@ -99,27 +95,6 @@ impl Context<'_> {
             Some(row) => format!("{}/{id}", row.id),
             None => id.as_str().to_owned(),
         }
-    }
-
-    /// Records that the present caller changed something: one row of the audit class. `tenant` is 0 for what belongs
-    /// to no tenant; `action` is verb and noun (`schedule.pause`), `target` the object's name.
-    ///
-    /// # Errors
-    /// [`Fault::Invariant`] for a value over the bound.
-    pub fn audit(&mut self, tenant: TenantNo, action: &str, target: String) -> Result<(), Fault> {
-        let class = RetentionClass::for_span(KEEP_DEAD);
-        let bucket = class.bucket(self.now);
-        let slot = self.next_slot();
-        let key = keys::audit(class, bucket, tenant, self.token, slot);
-        let record = AuditRecord {
-            at: self.now,
-            actor: self.caller.actor.clone(),
-            reason: self.caller.reason.clone(),
-            request_id: self.caller.request_id.clone(),
-            action: action.to_owned(),
-            target,
-        };
-        self.put(Family::History, key, &record)
     }
 }
 

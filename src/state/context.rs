@@ -18,6 +18,7 @@ pub use memory::{Counted, DELETED_QUEUES_MAX, QUEUES_MAX, TENANTS_MAX, shift};
 use std::collections::BTreeSet;
 
 use crate::resident::Resident;
+use crate::{audit, feed};
 use memory::Dirty;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, OperationId, Revision, TenantNo};
@@ -25,6 +26,8 @@ use punctual_base::time::Timestamp;
 use punctual_model::cluster::AppliedRow;
 use punctual_model::command::outcome::Effect;
 use punctual_model::command::{Actor, Batch, Envelope};
+use punctual_model::feed::FeedEvent;
+use punctual_model::history::AuditRecord;
 use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, WriteBatch, keys};
@@ -62,6 +65,10 @@ pub struct Context<'a> {
     pub effects: Vec<Effect>,
     /// Executions that this entry has granted, in any tenant: their leases have one token.
     pub granted: BTreeSet<ExecutionId>,
+    /// For the change feed; empty while that is off.
+    pub(crate) events: Vec<FeedEvent>,
+    /// For the audit chain: owner and slot of each record.
+    pub(crate) audited: Vec<((TenantNo, u32), AuditRecord)>,
     position: Position,
     place: u32,
     slot: u32,
@@ -83,6 +90,8 @@ impl<'a> Context<'a> {
             operation: None,
             effects: Vec::new(),
             granted: BTreeSet::new(),
+            events: Vec::new(),
+            audited: Vec::new(),
             position,
             place: 0,
             slot: 0,
@@ -131,6 +140,8 @@ impl<'a> Context<'a> {
         };
         self.state.applied = row;
         self.put(Family::Meta, keys::APPLIED.to_vec(), &row)?;
+        audit::write_link(&mut self)?;
+        feed::write(&mut self)?;
         self.write_dirty()?;
         Ok((self.txn.into_batch(), self.effects))
     }

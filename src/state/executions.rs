@@ -83,6 +83,7 @@ pub(super) fn create(
     }
     let mut execution = assemble(context, new);
     store_apart(context, &mut execution)?;
+    context.feed_execution("created", &execution, execution.cause.as_str());
     dependencies::link(context, &execution)?;
     context.usage_mut(execution.tenant).open += 1;
     operations::note(context, execution.operation, |tally| tally.made += 1)?;

@@ -103,7 +103,11 @@ pub(super) fn conclude(
         tally.ended += 1;
         tally.tried += u64::from(execution.attempts_started == 0);
     })?;
-    let class = history::class_for(context.state, execution.queue, end.state);
+    let class = history::class_for(
+        context.state,
+        (execution.tenant, execution.queue),
+        end.state,
+    );
     let bucket = class.bucket(context.now);
     let place = Place { class, bucket };
     take_in_payload(context, &mut execution)?;
@@ -127,6 +131,7 @@ pub(super) fn conclude(
         error_group: None,
     };
     dead_groups::enter(context, &mut done, (class, bucket))?;
+    context.feed_ended(&done);
     let execution = &done.execution;
     context.delete(
         Family::Live,

@@ -96,6 +96,7 @@ fn grant_one(
         context.put(Family::Live, row, &execution)?;
     }
     let lease = lease_for(context, command, &execution);
+    context.feed_leased(&execution, &lease);
     let row = keys::lease(lease.tenant, &lease.execution);
     context.put(Family::Live, row, &lease)?;
     context.effects.push(Effect::WatchLease {

@@ -4,7 +4,9 @@
 //! Invariant: a row in a bucket below its class's watermark is absent, bytes present or not.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 
+use crate::apply::NO_TENANT;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
@@ -12,8 +14,9 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_model::cluster::ClusterState;
 use punctual_model::execution::{ExecutionState, FinalExecution};
 use punctual_model::history::ChosenId;
+use punctual_model::queue::QueueRetention;
 use punctual_model::retention::RetentionClass;
-use punctual_store::{Family, keys, value};
+use punctual_store::{Direction, Family, KeyRange, View, keys, value};
 
 /// Reads one row: apply reads through its overlay, everybody else through a view.
 pub type GetRow<'a> = dyn FnMut(Family, &[u8]) -> Result<Option<Vec<u8>>, Fault> + 'a;
@@ -22,22 +25,75 @@ pub type GetRow<'a> = dyn FnMut(Family, &[u8]) -> Result<Option<Vec<u8>>, Fault>
 pub const KEEP_SUCCEEDED: Millis = Millis::days(3);
 /// Default retention of cancelled and expired executions.
 pub const KEEP_OTHER: Millis = Millis::days(30);
-/// Default retention of dead letters and audit records.
+/// Default retention of dead letters.
 pub const KEEP_DEAD: Millis = Millis::days(90);
 
-/// The retention class of an execution of `queue` that ends in `state`.
+/// The retention class of an execution that ends in `state`: by its queue, else by its tenant, else the default.
 #[must_use]
-pub fn class_for(resident: &Resident, queue: QueueNo, state: ExecutionState) -> RetentionClass {
-    let spec = resident
+pub fn class_for(
+    resident: &Resident,
+    (tenant, queue): (TenantNo, QueueNo),
+    state: ExecutionState,
+) -> RetentionClass {
+    let of_queue = resident
         .queues
         .get(&queue)
-        .map(|q| q.spec.retention)
-        .unwrap_or_default();
-    RetentionClass::for_span(match state {
-        ExecutionState::Succeeded => spec.succeeded.unwrap_or(KEEP_SUCCEEDED),
-        ExecutionState::DeadLettered => spec.dead_lettered.unwrap_or(KEEP_DEAD),
-        _ => spec.other.unwrap_or(KEEP_OTHER),
-    })
+        .and_then(|row| span_of(row.spec.retention, state));
+    let of_tenant = || span_of(resident.tenants.get(&tenant)?.spec.retention?, state);
+    RetentionClass::for_span(of_queue.or_else(of_tenant).unwrap_or(match state {
+        ExecutionState::Succeeded => KEEP_SUCCEEDED,
+        ExecutionState::DeadLettered => KEEP_DEAD,
+        _ => KEEP_OTHER,
+    }))
+}
+
+const fn span_of(retention: QueueRetention, state: ExecutionState) -> Option<Millis> {
+    match state {
+        ExecutionState::Succeeded => retention.succeeded,
+        ExecutionState::DeadLettered => retention.dead_lettered,
+        _ => retention.other,
+    }
+}
+
+/// The keys of a class that are still there.
+pub(crate) fn kept_range(cluster: &ClusterState, class: RetentionClass) -> KeyRange {
+    KeyRange {
+        from: keys::history_bucket(class, watermark(cluster, class)),
+        ..KeyRange::prefix(&[class.0])
+    }
+}
+
+/// The first bucket of a class that is still there.
+pub(crate) fn watermark(cluster: &ClusterState, class: RetentionClass) -> u32 {
+    cluster
+        .history_from
+        .get(usize::from(class.0))
+        .copied()
+        .unwrap_or(0)
+}
+
+/// A key with its value.
+type Row = (Vec<u8>, Vec<u8>);
+
+/// One seek, for walks that leap.
+pub(crate) fn first_row(
+    view: &dyn View,
+    family: Family,
+    range: &KeyRange,
+) -> Result<Option<Row>, Fault> {
+    let mut first = None;
+    view.scan(family, range, Direction::Forward, &mut |key, bytes| {
+        first = Some((key.to_vec(), bytes.to_vec()));
+        ControlFlow::Break(())
+    })?;
+    Ok(first)
+}
+
+/// The first key behind all rows that share bucket, tenant and tag with `key`.
+pub(crate) fn past_its_tag(key: &[u8]) -> Vec<u8> {
+    let prefix = key.get(..keys::HistoryKey::PREFIX_LEN);
+    let past = prefix.and_then(|prefix| KeyRange::prefix(prefix).to);
+    past.unwrap_or_else(|| [key, &[0]].concat())
 }
 
 /// Whether rows of this bucket are still there.
@@ -55,11 +111,7 @@ pub fn kept_buckets(
     class: RetentionClass,
     now: Timestamp,
 ) -> impl Iterator<Item = u32> + use<> {
-    let first = cluster
-        .history_from
-        .get(usize::from(class.0))
-        .copied()
-        .unwrap_or(0);
+    let first = watermark(cluster, class);
     // A watermark that lags (no leader for long) must not make reads probe without bound.
     let newest = class.bucket(now);
     let oldest = first.max(newest.saturating_sub(31));
@@ -96,7 +148,7 @@ pub fn find_final(
     Ok(None)
 }
 
-/// Retention classes in which the queues of now put final executions.
+/// Retention classes in which the queues and tenants of now put final executions.
 #[must_use]
 pub fn classes_in_use(resident: &Resident) -> BTreeSet<RetentionClass> {
     let of = |queue: &QueueNo| {
@@ -105,9 +157,20 @@ pub fn classes_in_use(resident: &Resident) -> BTreeSet<RetentionClass> {
             ExecutionState::Cancelled,
             ExecutionState::DeadLettered,
         ]
-        .map(|state| class_for(resident, *queue, state))
+        .map(|state| class_for(resident, (NO_TENANT, *queue), state))
     };
-    resident.queues.keys().flat_map(of).collect()
+    let of_tenants = resident
+        .tenants
+        .values()
+        .filter_map(|row| row.spec.retention);
+    let spans = of_tenants.flat_map(|own| [own.succeeded, own.other, own.dead_lettered]);
+    let of_tenants = spans.flatten().map(RetentionClass::for_span);
+    resident
+        .queues
+        .keys()
+        .flat_map(of)
+        .chain(of_tenants)
+        .collect()
 }
 
 /// Where [`find_recent`] looks.

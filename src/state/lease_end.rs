@@ -118,6 +118,9 @@ pub(super) fn end(
         outcome: end.outcome,
         is_retried: !matches!(next, Next::Final(..)) && execution.attempts_started == lease.attempt,
     });
+    if !matches!(next, Next::Final(..)) {
+        context.feed_execution("requeued", &execution, end.outcome.as_str());
+    }
     execution.state = ExecutionState::Leased;
     let after = match next {
         Next::Final(state, reason) => {

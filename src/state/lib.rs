@@ -16,10 +16,12 @@
 )]
 
 pub mod apply;
+pub mod audit;
 pub mod backup;
 pub mod brakes;
 pub mod context;
 pub mod digest;
+pub mod feed;
 pub mod gates;
 pub mod held;
 pub mod history;
@@ -52,6 +54,7 @@ mod reference;
 mod reports;
 mod retrying;
 mod schedules;
+mod tenant_deletion;
 #[cfg(test)]
 mod testkit;
 #[cfg(test)]

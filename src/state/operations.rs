@@ -10,6 +10,7 @@ use crate::apply::{Apply, Verdict};
 use crate::context::{Caller, Context};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
+use crate::tenant_deletion;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{OperationId, TenantNo};
 use punctual_base::time::Timestamp;
@@ -57,6 +58,7 @@ impl Apply for CreateOperation {
             executions: Tally::default(),
             resumed_from: Tally::default(),
             resumed_at: None,
+            deletion: None,
         });
         audit(context, "operation.create", tenant, id)?;
         Ok(Ok(written(Written::Created, id)))
@@ -138,6 +140,9 @@ impl Apply for SteerOperation {
             row.resumed_from = row.executions;
             row.resumed_at = Some(context.now);
         }
+        if let (Steer::Abort, Some(deletion)) = (self.to, &row.deletion) {
+            tenant_deletion::mark(context, row.tenant, None, deletion.paused.clone());
+        }
         row.state = state;
         let (tenant, id) = (row.tenant, row.id);
         context.put_operation(row);
@@ -170,9 +175,7 @@ impl Apply for StepOperation {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let row = context.state.operations.get(&self.operation);
         let is_next = |row: &&Operation| {
-            row.state == OperationState::Running
-                && row.steps == self.seen
-                && self.items.len() <= ITEMS_MAX
+            row.goes_on(context.now) && row.steps == self.seen && self.items.len() <= ITEMS_MAX
         };
         let Some(row) = row.filter(is_next) else {
             return Ok(Err(Refusal::Superseded));
@@ -184,6 +187,10 @@ impl Apply for StepOperation {
             received_at: context.now,
         };
         let leader = std::mem::replace(&mut context.caller, caller);
+        if let Some(deletion) = &row.deletion {
+            let (row, name) = (row.clone(), deletion.tenant.clone());
+            return tenant_deletion::step(context, row, &name);
+        }
         context.operation = Some(self.operation);
         let dealt = deal_with(context, &self.items)?;
         context.operation = None;

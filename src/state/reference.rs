@@ -22,8 +22,10 @@ mod overlaps;
 mod replays;
 mod retries;
 mod schedules;
+mod tenant_deletion;
 mod tests;
 mod tokens;
+mod trails;
 
 use std::collections::BTreeMap;
 
@@ -95,6 +97,11 @@ enum Record {
     Audit(AuditRecord),
     /// How many dead letters a group counts; in that of the others also how many groups there are.
     Group(u64, u32),
+    /// Action and target of each event of an entry, sorted.
+    Events(Vec<(String, String)>),
+    /// The number of a link, and how many records it has.
+    Link(u64, usize),
+    DeletedTenant(TenantId),
 }
 
 /// Who wants the present command.
@@ -130,6 +137,7 @@ struct Model {
     open: Named<Open>,
     chosen: Named<Chosen>,
     history: BTreeMap<Vec<u8>, Record>,
+    trails: trails::Trails,
     operations: BTreeMap<OperationId, Operation>,
     /// The one whose step is carried out.
     operation: Option<OperationId>,
@@ -151,6 +159,7 @@ impl Model {
             created_at: Timestamp::EPOCH,
             revision: Revision::default(),
             rate_tat_ns: 0,
+            deletion: None,
         };
         let queue = Queue {
             id: QueueId::new("default").expect("a name"),
@@ -173,6 +182,7 @@ impl Model {
             open: Named::new(),
             chosen: Named::new(),
             history: BTreeMap::new(),
+            trails: trails::Trails::default(),
             operations: BTreeMap::new(),
             operation: None,
             answers: BTreeMap::new(),
@@ -195,6 +205,7 @@ impl Model {
             self.place = u32::try_from(place).expect("fits");
             outcomes.push(self.envelope(batch.term, envelope));
         }
+        self.end_entry();
         outcomes
     }
 
@@ -250,6 +261,7 @@ impl Model {
     }
 
     fn command(&mut self, command: &Command) -> Answer {
+        self.is_open_to(command)?;
         match command {
             Command::Admin(command) => self.admin(command),
             Command::Schedule(command) => match command {
@@ -360,6 +372,7 @@ impl Model {
     }
 
     fn audit(&mut self, tenant: u32, action: &str, target: String) {
+        self.trails.audited(action, &target);
         let slot = self.slot();
         let bucket = class_bucket(DAYS_90, self.now);
         let mut key = history_key(DAYS_90, bucket, tenant, b'A');

@@ -22,6 +22,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::access::{SecretHash, Token};
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::{AppliedRow, ClusterState, Position};
+use punctual_model::feed::FeedState;
 use punctual_model::lease::Lease;
 use punctual_model::operation::{Operation, OperationId};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue, QueueSpec};
@@ -51,6 +52,7 @@ pub struct Resident {
     pub membership: Option<(Position, Bytes)>,
     /// The singleton.
     pub cluster: ClusterState,
+    pub feed: FeedState,
     /// Tenants by number.
     pub tenants: BTreeMap<TenantNo, Tenant>,
     /// Numbers by name.
@@ -103,6 +105,7 @@ impl Resident {
         }
         state.cluster = read(view, Family::Meta, keys::CLUSTER)?.unwrap_or_default();
         ClusterState::check_level(state.cluster.level())?;
+        state.feed = read(view, Family::Meta, keys::FEED)?.unwrap_or_default();
         each(view, Family::Meta, keys::TENANT, |key, row: Tenant| {
             state.insert_tenant(TenantNo(number(key, 0)?), row);
             Ok(())
@@ -164,6 +167,7 @@ impl Resident {
                 created_at: Timestamp::EPOCH,
                 revision: Revision::default(),
                 rate_tat_ns: 0,
+                deletion: None,
             };
             self.insert_tenant(TenantNo::DEFAULT, row);
         }

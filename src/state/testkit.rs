@@ -319,10 +319,13 @@ impl World {
         found
     }
 
-    /// How many keys the last entry touched, without the applied position, counts, usage and
+    /// How many keys the last entry touched, without the applied position, the audit link, counts, usage and
     /// limits' states, which are written once an entry whatever it does.
     pub(crate) fn budget(&self) -> usize {
-        let own = |op: &&(Family, Vec<u8>, Option<Vec<u8>>)| op.0 != Family::Meta;
+        let own = |op: &&(Family, Vec<u8>, Option<Vec<u8>>)| {
+            let is_link = op.0 == Family::History && op.1.get(9) == Some(&keys::CHAIN_LINK);
+            op.0 != Family::Meta && !is_link
+        };
         self.writes.ops.iter().filter(own).count()
     }
 }

@@ -11,6 +11,7 @@
 //! 3. Every row has its owner: leases, lines, bodies, unique keys, pointers, earlier definitions.
 //! 4. Counters equal a recount. Schedules and their open executions name each other.
 //! 5. No live entry lies below its watermark, and no watermark lies above log time.
+//! 6. The audit log matches its chain.
 
 mod executions;
 mod index;
@@ -94,6 +95,7 @@ pub fn verify(view: &dyn View) -> Result<Report, Fault> {
     check.bodies()?;
     check.keys()?;
     check.history()?;
+    check.audit_chain();
     check.recount();
     Ok(check.report)
 }

@@ -4,6 +4,10 @@
 //! Invariants: numbers are big-endian, so keys sort as their parts do; a name inside a key is last, or ends with a
 //! zero byte (no name holds one).
 
+mod trails;
+
+pub use trails::*;
+
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::brake::BrakeScope;
@@ -418,27 +422,6 @@ pub fn dead_groups(class: RetentionClass, bucket: u32, tenant: TenantNo) -> Vec<
 pub fn dead_group(class: RetentionClass, bucket: u32, tenant: TenantNo, group: u64) -> Vec<u8> {
     let mut key = dead_groups(class, bucket, tenant);
     key.extend_from_slice(&group.to_be_bytes());
-    key
-}
-
-/// `history`: the audit records of a tenant (0: of none) in one bucket.
-#[must_use]
-pub fn audit_prefix(class: RetentionClass, bucket: u32, tenant: TenantNo) -> Vec<u8> {
-    history(class, bucket, tenant, AUDIT)
-}
-
-/// `history`: one audit record, by log position.
-#[must_use]
-pub fn audit(
-    class: RetentionClass,
-    bucket: u32,
-    tenant: TenantNo,
-    index: u64,
-    slot: u32,
-) -> Vec<u8> {
-    let mut key = audit_prefix(class, bucket, tenant);
-    key.extend_from_slice(&index.to_be_bytes());
-    key.extend_from_slice(&slot.to_be_bytes());
     key
 }
 

@@ -28,3 +28,39 @@ pub struct AuditRecord {
     /// Id of the request, for support.
     pub request_id: Option<String>,
 }
+
+/// The audit records of one log entry, as a link of the hash chain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct AuditLink {
+    /// Its number, from 1; `null`: a record that is in no link, or only a problem.
+    pub link: Option<u64>,
+    /// The `X-Log-Index` of the write.
+    pub log_index: u64,
+    /// Hash of the link before it.
+    pub previous: Option<String>,
+    /// SHA-256 over `previous`, `link`, `log_index` and the records, in hexadecimal digits.
+    pub hash: Option<String>,
+    /// In the order in which they are hashed.
+    pub records: Vec<LinkedRecord>,
+    /// What the answering node finds wrong here; `null`: nothing.
+    pub problem: Option<String>,
+}
+
+/// What is hashed of an audit record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct LinkedRecord {
+    /// When it was done, on the cluster's clock.
+    pub at: Instant,
+    /// Who did it.
+    pub actor: String,
+    /// Object and verb, such as `schedule.pause`.
+    pub action: String,
+    /// Name of the object; `tenant/name` if a tenant owns it.
+    pub target: String,
+    /// Why, in their words.
+    pub reason: Option<String>,
+    /// Id of the request.
+    pub request_id: Option<String>,
+}

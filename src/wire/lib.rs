@@ -46,6 +46,7 @@ mod cluster;
 mod dead_letters;
 mod execution;
 mod explain;
+mod feed;
 pub mod http_call;
 #[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
 mod in_process;
@@ -65,7 +66,7 @@ mod tenant;
 mod token;
 mod worker;
 
-pub use audit::AuditRecord;
+pub use audit::{AuditLink, AuditRecord, LinkedRecord};
 pub use brake::{Brake, BrakeStatus};
 pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
@@ -78,6 +79,7 @@ pub use execution::{
     SubmitExecution, SubmitResult, Unique,
 };
 pub use explain::{ExplainedGate, Explanation, WaitingWork};
+pub use feed::{Feed, FeedEvent, FeedEvents};
 pub use http_call::{HttpCall, HttpPayload};
 pub use lease::{
     Claim, ClaimResult, CompleteItem, CompleteLeases, FailItem, FailLeases, Lease, LeaseRef,

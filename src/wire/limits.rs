@@ -3,6 +3,8 @@
 //! Purpose: one table for server and clients. Its rows stand in the base, because names, rules and stored values keep them
 //! too. Callers: `api`, `client`, `cli`, `worker`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -25,15 +27,18 @@ pub struct Limit {
 }
 
 /// Answer of `GET /v1/limits`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Limits {
     /// All of them, in order of their names.
     pub limits: Vec<Limit>,
+    /// What a request means where it says nothing, by `Type.field` or `query.parameter`.
+    #[serde(default)]
+    pub defaults: BTreeMap<String, crate::Json>,
 }
 
 /// The table as it is served.
 #[must_use]
-pub fn served() -> Limits {
+pub fn served(defaults: BTreeMap<String, crate::Json>) -> Limits {
     let mut limits: Vec<Limit> = TABLE
         .iter()
         .map(|bound| Limit {
@@ -45,7 +50,7 @@ pub fn served() -> Limits {
         })
         .collect();
     limits.sort_by(|a, b| a.name.cmp(&b.name));
-    Limits { limits }
+    Limits { limits, defaults }
 }
 
 #[cfg(test)]
@@ -54,7 +59,7 @@ mod tests {
 
     #[test]
     fn the_published_bounds_are_those_of_the_contract() {
-        let served = served();
+        let served = served(BTreeMap::new());
         let max = |name: &str| served.limits.iter().find(|l| l.name == name).map(|l| l.max);
         assert_eq!(max("payload_bytes"), Some(256 * 1024));
         assert_eq!(max("result_bytes"), Some(64 * 1024));

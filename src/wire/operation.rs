@@ -202,6 +202,8 @@ pub struct Operation {
     pub created_at: Instant,
     /// When it ended.
     pub ended_at: Option<Instant>,
+    /// When the deletion of a tenant begins to remove things. Until then an abort loses nothing.
+    pub hold_until: Option<Instant>,
     /// What matched when it began.
     pub matched: u64,
     /// `matched` and `left` are lower bounds: not everything was looked at.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Instant, Paused, Rate};
+use crate::{Instant, Paused, QueueRetention, Rate};
 
 /// An isolation and quota boundary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -21,6 +21,8 @@ pub struct Tenant {
     pub schedules_max: Option<u64>,
     /// Most open executions; for one more, submitting is refused and an occurrence is skipped. `null`: no bound.
     pub open_executions_max: Option<u64>,
+    /// How long its final executions are kept where their queue does not say.
+    pub retention: Option<QueueRetention>,
     /// Opaque; the ETag. Checked in a request if present.
     pub revision: Option<String>,
     /// What the server knows of it; ignored in a request.
@@ -36,6 +38,8 @@ pub struct TenantStatus {
     pub paused: Option<Paused>,
     /// When it came into being.
     pub created_at: Option<Instant>,
+    /// The operation that is deleting it; `null`: none is.
+    pub deletion: Option<String>,
 }
 
 /// What a tenant uses, beside its quotas.

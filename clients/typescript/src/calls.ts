@@ -91,6 +91,22 @@ export type AttemptOutcome =
   | "cancelled"
   | "revoked";
 
+/** The audit records of one log entry, as a link of the hash chain. */
+export interface AuditLink {
+  /** SHA-256 over `previous`, `link`, `log_index` and the records, in hexadecimal digits. */
+  hash: string | null;
+  /** Its number, from 1; `null`: a record that is in no link, or only a problem. */
+  link: number | null;
+  /** The `X-Log-Index` of the write. */
+  log_index: number;
+  /** Hash of the link before it. */
+  previous: string | null;
+  /** What the answering node finds wrong here; `null`: nothing. */
+  problem: string | null;
+  /** In the order in which they are hashed. */
+  records: LinkedRecord[];
+}
+
 /** One change by a person, or by the server on a person's behalf. */
 export interface AuditRecord {
   /** What was done: object and verb, such as `schedule.pause`. */
@@ -691,6 +707,58 @@ export interface FailLeases {
   worker_id: string;
 }
 
+/** Settings of the change feed. */
+export interface Feed {
+  /** Whether events are recorded. A new cluster records none. */
+  enabled?: boolean | null;
+  /** From 1h to 400d. */
+  retention?: Span | null;
+}
+
+/** One change. */
+export interface FeedEvent {
+  /** Object and verb, such as `execution.succeeded` or `schedule.pause`. */
+  action: string;
+  /** Who wanted it: a name, `anonymous`, or `leader` for the server and for workers. */
+  actor: string;
+  /** When it happened, on the cluster's clock. */
+  at: Instant;
+  /** Number of the latest attempt. */
+  attempt: number | null;
+  /** Why it happened: the execution's `cause` or `final_reason`, the attempt's `outcome`, or the reason of a skip. */
+  cause: string | null;
+  /** Its position, the same on every node. Give it as `after` to resume behind it. */
+  event_id: string;
+  /** Name of the object. */
+  id: string;
+  /** Kind of the work. */
+  kind: string | null;
+  /** The `X-Log-Index` of the write. */
+  log_index: number;
+  /** Queue of the work; `null` in events that are audit records, as all that follows. */
+  queue: string | null;
+  /** Why, in their words. */
+  reason: string | null;
+  /** Id of the request, for support. */
+  request_id: string | null;
+  /** Its schedule, if it has one. */
+  schedule_id: string | null;
+  /** Owner of the object, or the tenant itself; `null`: it belongs to none. */
+  tenant: string | null;
+  /** Who had that attempt. */
+  worker_id: string | null;
+}
+
+/** Answer of a poll. */
+export interface FeedEvents {
+  /** Oldest first. */
+  events: FeedEvent[];
+  /** The end of the feed was not reached: ask again at once. */
+  more: boolean;
+  /** `after` of the next call. It also moves past events that the filters leave out. */
+  next: string;
+}
+
 /** One wrong place in a request. */
 export interface FieldError {
   /** The broken rule, in snake_case. */
@@ -902,8 +970,26 @@ export interface Limit {
 
 /** Answer of `GET /v1/limits`. */
 export interface Limits {
+  /** What a request means where it says nothing, by `Type.field` or `query.parameter`. */
+  defaults: Record<string, Json>;
   /** All of them, in order of their names. */
   limits: Limit[];
+}
+
+/** What is hashed of an audit record. */
+export interface LinkedRecord {
+  /** Object and verb, such as `schedule.pause`. */
+  action: string;
+  /** Who did it. */
+  actor: string;
+  /** When it was done, on the cluster's clock. */
+  at: Instant;
+  /** Why, in their words. */
+  reason: string | null;
+  /** Id of the request. */
+  request_id: string | null;
+  /** Name of the object; `tenant/name` if a tenant owns it. */
+  target: string;
 }
 
 /** What ended the lease that a stale call names. */
@@ -1086,6 +1172,8 @@ export interface Operation {
   filter: OperationFilter;
   /** The first nominal time of a backfill at the earliest. */
   from: Instant | null;
+  /** When the deletion of a tenant begins to remove things. Until then an abort loses nothing. */
+  hold_until: Instant | null;
   /** What is left of `matched`. */
   left: number;
   /** What matched when it began. */
@@ -1129,7 +1217,8 @@ export type OperationAction =
   | "resume_schedules"
   | "delete_schedules"
   | "backfill"
-  | "update_schedules";
+  | "update_schedules"
+  | "delete_tenant";
 
 /** What became of the executions that an operation made. */
 export interface OperationExecutions {
@@ -1994,6 +2083,8 @@ export interface Tenant {
   open_executions_max?: number | null;
   /** How many leases may be granted in a span of time; the rest waits. `null`: no bound. */
   rate?: Rate | null;
+  /** How long its final executions are kept where their queue does not say. */
+  retention?: QueueRetention | null;
   /** Opaque; the ETag. Checked in a request if present. */
   revision?: string | null;
   /** Most schedules; one more is refused. `null`: no bound. */
@@ -2020,6 +2111,8 @@ export interface TenantStats {
 export interface TenantStatus {
   /** When it came into being. */
   created_at: Instant | null;
+  /** The operation that is deleting it; `null`: none is. */
+  deletion: string | null;
   /** Who paused it, when and why; `null`: it is not paused. */
   paused: Paused | null;
 }
@@ -2244,6 +2337,18 @@ export abstract class Calls {
     return this.call("GET", "/v1/audit", { query: options });
   }
 
+  /** The hash chain with its records, oldest link first, checked by the answering node. */
+  listAuditChain(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<AuditLink>> {
+    return this.call("GET", "/v1/audit/chain", { query: options });
+  }
+
   /** Lists the brakes that are not off. */
   listBrakes(
     options: {
@@ -2267,18 +2372,18 @@ export abstract class Calls {
   }
 
   /** Lets an empty node join; answers when it votes. */
-  addMember(body: AddMember): Promise<Member> {
-    return this.call("POST", "/v1/cluster/members", { body });
+  addMember(body: AddMember, options: { dry_run?: boolean | null } = {}): Promise<Member> {
+    return this.call("POST", "/v1/cluster/members", { body, query: options });
   }
 
   /** Removes a node, dead or alive; its id is never used again. */
-  removeMember(node: string): Promise<null> {
-    return this.call("POST", `/v1/cluster/members/${part(node)}:remove`);
+  removeMember(node: string, options: { dry_run?: boolean | null } = {}): Promise<null> {
+    return this.call("POST", `/v1/cluster/members/${part(node)}:remove`, { query: options });
   }
 
   /** Vouches for the leader's wall clock as it is now; answers when time follows it. */
-  acceptClock(): Promise<LeaderClock> {
-    return this.call("POST", "/v1/cluster:accept-clock");
+  acceptClock(options: { dry_run?: boolean | null } = {}): Promise<LeaderClock> {
+    return this.call("POST", "/v1/cluster:accept-clock", { query: options });
   }
 
   /** Nothing fires or is granted until resumed. */
@@ -2308,21 +2413,56 @@ export abstract class Calls {
   }
 
   /** Takes a snapshot on the answering node and purges its log. */
-  takeSnapshot(): Promise<null> {
-    return this.call("POST", "/v1/cluster:snapshot");
+  takeSnapshot(options: { dry_run?: boolean | null } = {}): Promise<null> {
+    return this.call("POST", "/v1/cluster:snapshot", { query: options });
   }
 
   /** Hands leadership to another voter. */
-  transferLeadership(body?: TransferLeadership): Promise<Transferred> {
-    return this.call("POST", "/v1/cluster:transfer-leadership", { body });
+  transferLeadership(body?: TransferLeadership, options: { dry_run?: boolean | null } = {}): Promise<Transferred> {
+    return this.call("POST", "/v1/cluster:transfer-leadership", { body, query: options });
   }
 
   /**
    * Moves the clock of `serve --dev --clock manual`, and answers when what became due has been decided (or after 10 s;
    * with `until_idle` after 50 s).
    */
-  advanceClock(body: AdvanceClock): Promise<ClockNow> {
-    return this.call("POST", "/v1/dev/clock:advance", { body });
+  advanceClock(body: AdvanceClock, options: { dry_run?: boolean | null } = {}): Promise<ClockNow> {
+    return this.call("POST", "/v1/dev/clock:advance", { body, query: options });
+  }
+
+  /** Reads the next changes, in order, or waits for one. */
+  pollEvents(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      after?: string | null;
+      tenant?: string | null;
+      action?: string | null;
+      queue?: string | null;
+      kind?: string | null;
+      page_size?: number | null;
+      wait_ms?: number | null;
+    } = {},
+  ): Promise<FeedEvents> {
+    return this.call("GET", "/v1/events:poll", { query: options });
+  }
+
+  /** Whether the change feed is on, and its retention. */
+  getFeed(options: { consistency?: "linearizable" | "stale" | null; min_index?: number | null } = {}): Promise<Feed> {
+    return this.call("GET", "/v1/feed", { query: options });
+  }
+
+  /** Turns the change feed on or off, or sets its retention. */
+  putFeed(
+    body: Feed,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Feed> {
+    const { idempotency_key, ...query } = options;
+    return this.call("PUT", "/v1/feed", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
   /** Lists the kinds that are paused, by name. */
@@ -2403,41 +2543,47 @@ export abstract class Calls {
   }
 
   /** Asks for work of several queues, in order of preference. */
-  claim(body: Claim): Promise<ClaimResult> {
-    return this.call("POST", "/v1/leases:claim", { body });
+  claim(body: Claim, options: { dry_run?: boolean | null } = {}): Promise<ClaimResult> {
+    return this.call("POST", "/v1/leases:claim", { body, query: options });
   }
 
   /** Reports success. */
-  completeLeases(body: CompleteLeases): Promise<ReportResults> {
-    return this.call("POST", "/v1/leases:complete", { body });
+  completeLeases(body: CompleteLeases, options: { dry_run?: boolean | null } = {}): Promise<ReportResults> {
+    return this.call("POST", "/v1/leases:complete", { body, query: options });
   }
 
   /** Reports failure. */
-  failLeases(body: FailLeases): Promise<ReportResults> {
-    return this.call("POST", "/v1/leases:fail", { body });
+  failLeases(body: FailLeases, options: { dry_run?: boolean | null } = {}): Promise<ReportResults> {
+    return this.call("POST", "/v1/leases:fail", { body, query: options });
   }
 
   /** Gives leases back; no attempt is spent. */
-  releaseLeases(body: ReleaseLeases): Promise<ReportResults> {
-    return this.call("POST", "/v1/leases:release", { body });
+  releaseLeases(body: ReleaseLeases, options: { dry_run?: boolean | null } = {}): Promise<ReportResults> {
+    return this.call("POST", "/v1/leases:release", { body, query: options });
   }
 
   /** Renews leases. */
-  renewLeases(body: RenewLeases): Promise<ReportResults> {
-    return this.call("POST", "/v1/leases:renew", { body });
+  renewLeases(body: RenewLeases, options: { dry_run?: boolean | null } = {}): Promise<ReportResults> {
+    return this.call("POST", "/v1/leases:renew", { body, query: options });
   }
 
   /** Reports completions, failures and releases together. */
-  reportLeases(body: ReportLeases): Promise<ReportResults> {
-    return this.call("POST", "/v1/leases:report", { body });
+  reportLeases(body: ReportLeases, options: { dry_run?: boolean | null } = {}): Promise<ReportResults> {
+    return this.call("POST", "/v1/leases:report", { body, query: options });
   }
 
   /** Takes leases away at an operator's request; each counts as a lease loss. */
-  revokeLeases(body: RevokeLeases, options: { reason?: string | null } = {}): Promise<RevokeResult> {
+  revokeLeases(
+    body: RevokeLeases,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<RevokeResult> {
     return this.call("POST", "/v1/leases:revoke", { body, query: options });
   }
 
-  /** Every bound of this contract. */
+  /** Every bound and default of this contract. */
   getLimits(): Promise<Limits> {
     return this.call("GET", "/v1/limits");
   }
@@ -2629,8 +2775,8 @@ export abstract class Calls {
   }
 
   /** Asks for work of one queue, waiting for it if need be. */
-  claimFromQueue(queue: string, body: Claim): Promise<ClaimResult> {
-    return this.call("POST", `/v1/queues/${part(queue)}/leases:claim`, { body });
+  claimFromQueue(queue: string, body: Claim, options: { dry_run?: boolean | null } = {}): Promise<ClaimResult> {
+    return this.call("POST", `/v1/queues/${part(queue)}/leases:claim`, { body, query: options });
   }
 
   /** Depth by state and tenant, and the oldest due time. */
@@ -2707,6 +2853,25 @@ export abstract class Calls {
     return this.call("GET", "/v1/tenants", { query: options });
   }
 
+  /** Pauses and closes a tenant now, and removes all that it has after a hold. Abort the operation to keep it. */
+  deleteTenant(
+    tenant: string,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      hold?: string | null;
+      idempotency_key?: string;
+      if_match?: string;
+    } = {},
+  ): Promise<Operation> {
+    const { idempotency_key, if_match, ...query } = options;
+    return this.call(
+      "DELETE",
+      `/v1/tenants/${part(tenant)}`,
+      { query, headers: { "Idempotency-Key": idempotency_key, "If-Match": if_match } },
+    );
+  }
+
   /** Reads a tenant. */
   getTenant(
     tenant: string,
@@ -2755,6 +2920,9 @@ export abstract class Calls {
       operation?: string | null;
       due_from?: string | null;
       due_to?: string | null;
+      finished_from?: string | null;
+      finished_to?: string | null;
+      prefix?: string | null;
     } = {},
   ): Promise<Page<Execution>> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/dead-letters`, { query: options });
@@ -2806,6 +2974,9 @@ export abstract class Calls {
       operation?: string | null;
       due_from?: string | null;
       due_to?: string | null;
+      finished_from?: string | null;
+      finished_to?: string | null;
+      prefix?: string | null;
       state?: string | null;
     } = {},
   ): Promise<Page<Execution>> {
@@ -3354,22 +3525,35 @@ export abstract class Calls {
   }
 
   /** Creates a token. */
-  createToken(body: CreateToken, options: { reason?: string | null } = {}): Promise<NewToken> {
+  createToken(
+    body: CreateToken,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<NewToken> {
     return this.call("POST", "/v1/tokens", { body, query: options });
   }
 
   /** Ends a token and those that it minted, at once. Everybody may end their own, and what they minted. */
-  revokeToken(token: string, options: { reason?: string | null } = {}): Promise<null> {
+  revokeToken(token: string, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<null> {
     return this.call("DELETE", `/v1/tokens/${part(token)}`, { query: options });
   }
 
   /** Gives a token another secret; the former one holds for a while. */
-  rotateToken(token: string, body?: RotateToken, options: { reason?: string | null } = {}): Promise<NewToken> {
+  rotateToken(
+    token: string,
+    body?: RotateToken,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<NewToken> {
     return this.call("POST", `/v1/tokens/${part(token)}:rotate`, { body, query: options });
   }
 
   /** Makes a token of the caller's own, which may no more than they may and ends with theirs. */
-  mintToken(body?: CreateToken, options: { reason?: string | null } = {}): Promise<NewToken> {
+  mintToken(body?: CreateToken, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<NewToken> {
     return this.call("POST", "/v1/tokens:mint", { body, query: options });
   }
 
@@ -3400,12 +3584,12 @@ export abstract class Calls {
   }
 
   /** Ends a worker's polls and gives its leases back; no attempt is spent. */
-  signOffWorker(worker: string): Promise<SignedOff> {
-    return this.call("DELETE", `/v1/workers/${part(worker)}`);
+  signOffWorker(worker: string, options: { dry_run?: boolean | null } = {}): Promise<SignedOff> {
+    return this.call("DELETE", `/v1/workers/${part(worker)}`, { query: options });
   }
 
   /** Tells a worker to claim no more. */
-  drainWorker(worker: string): Promise<Worker> {
-    return this.call("POST", `/v1/workers/${part(worker)}:drain`);
+  drainWorker(worker: string, options: { dry_run?: boolean | null } = {}): Promise<Worker> {
+    return this.call("POST", `/v1/workers/${part(worker)}:drain`, { query: options });
   }
 }

@@ -1,13 +1,16 @@
-//! What an operator does to leases.
+//! What an operator does to leases, and dry runs of what workers say.
+
+use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::{Done, Purpose, unexpected};
+use crate::actions::{Purpose, unexpected};
 use crate::call::Call;
 use crate::problem::Error;
+use punctual_base::ids::WorkerId;
 use punctual_model::command::leases::{
-    ExpireItem, ITEMS_MAX, LeaseCommand, RevokeCause, RevokeLeases,
+    ExpireItem, ITEMS_MAX, LeaseCommand, ReportItem, ReportLeases, RevokeCause, RevokeLeases,
 };
-use punctual_model::command::outcome::Outcome;
+use punctual_model::command::outcome::{Outcome, ReportResult};
 use punctual_model::command::{Command, Envelope};
 
 /// What a revocation came to.
@@ -20,12 +23,29 @@ pub struct Revoked {
 }
 
 impl Api {
+    /// What a worker's report would be answered. The real one has a shorter way to the leader.
+    pub(crate) async fn rehearse_reports(
+        self: &Arc<Self>,
+        call: &Call,
+        worker: WorkerId,
+        items: Vec<ReportItem>,
+    ) -> Result<Vec<ReportResult>, Error> {
+        let command = ReportLeases { worker, items }.into();
+        let done = self
+            .carry_or_refuse(call, &Purpose::unkeyed(None), command)
+            .await?;
+        match done.outcome {
+            Outcome::Reported(results) => Ok(results),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Takes leases away, each as a lease loss of its execution. Those that are not live are passed over.
     ///
     /// # Errors
     /// Any; some of the leases may have ended then.
     pub async fn revoke_leases(
-        &self,
+        self: &Arc<Self>,
         call: &Call,
         items: &[ExpireItem],
         purpose: &Purpose,
@@ -42,8 +62,8 @@ impl Api {
         if commands.is_empty() {
             return Ok(revoked);
         }
-        for answer in self.leader.submit(commands).await? {
-            let done = Done::of(answer)?;
+        for answer in self.carry_all(call, commands).await? {
+            let done = answer?;
             let Outcome::Processed { done: count } = done.outcome else {
                 return Err(unexpected(&done.outcome));
             };

@@ -178,7 +178,8 @@ async function run({ url, method, headers, body }, result) {
   result.replaceChildren(el("p", {}, "…"));
   try {
     const answer = await fetch(url, { method, headers, body });
-    const text = await answer.text();
+    const isStream = answer.headers.get("content-type") === "text/event-stream";
+    const text = await (isStream ? beginning(answer) : answer.text());
     let shown = text;
     try { shown = JSON.stringify(JSON.parse(text), null, 2); } catch { /* not JSON: shown as it is */ }
     const head = [...answer.headers].map(([name, value]) => name + ": " + value).join("\n");
@@ -271,6 +272,15 @@ document.getElementById("search").addEventListener("input", (event) => {
   for (const group of document.querySelectorAll("#index > div")) group.hidden = !group.querySelector("a:not([hidden])");
 });
 window.addEventListener("hashchange", openTarget);
+// A stream has no end: its first three seconds are shown.
+async function beginning(answer) {
+  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+  setTimeout(() => reader.cancel(), 3000);
+  let text = "";
+  for (let piece; !(piece = await reader.read()).done;) text += piece.value;
+  return text;
+}
+
 fetch("/openapi.json").then((answer) => answer.json()).then((spec) => { draw(spec); openTarget(); }).catch((error) => {
   document.getElementById("about").textContent = "openapi.json could not be read: " + error.message;
 });

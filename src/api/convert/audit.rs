@@ -1,6 +1,8 @@
-//! Audit records, towards answers.
+//! Audit records, their chain and events of the change feed, towards answers.
 
+use punctual_model::feed::{FeedEvent, FeedPosition};
 use punctual_model::history::AuditRecord;
+use punctual_state::audit::{Checked, hex};
 use punctual_state::reader::lists::Audited;
 use punctual_wire as wire;
 
@@ -62,6 +64,51 @@ pub fn audit_out(audited: &Audited) -> wire::AuditRecord {
         id: parts.id.to_owned(),
         reason: record.reason.clone(),
         request_id: record.request_id.clone(),
+    }
+}
+
+/// Towards answers.
+#[must_use]
+pub fn link_out(checked: Checked) -> wire::AuditLink {
+    let record = |record: AuditRecord| wire::LinkedRecord {
+        at: record.at.into(),
+        actor: record.actor.as_str().to_owned(),
+        action: record.action,
+        target: record.target,
+        reason: record.reason,
+        request_id: record.request_id,
+    };
+    wire::AuditLink {
+        link: checked.link.map(|(_, after)| after.number),
+        log_index: checked.token,
+        previous: checked.link.map(|(before, _)| hex(&before.hash)),
+        hash: checked.link.map(|(_, after)| hex(&after.hash)),
+        records: checked.records.into_iter().map(record).collect(),
+        problem: checked.problem,
+    }
+}
+
+/// Towards answers.
+#[must_use]
+pub fn event_out((position, event): (FeedPosition, FeedEvent)) -> wire::FeedEvent {
+    let (record, work) = (event.record, event.work.unwrap_or_default());
+    let parts = parts_of(&record);
+    wire::FeedEvent {
+        event_id: position.to_string(),
+        log_index: position.token,
+        at: record.at.into(),
+        tenant: parts.tenant.map(str::to_owned),
+        id: parts.id.to_owned(),
+        actor: record.actor.as_str().to_owned(),
+        action: record.action,
+        reason: record.reason,
+        request_id: record.request_id,
+        queue: work.queue.map(|name| name.to_string()),
+        kind: work.kind.map(|name| name.to_string()),
+        schedule_id: work.schedule.map(|name| name.to_string()),
+        cause: work.cause,
+        attempt: work.attempt.as_ref().map(|(number, _)| *number),
+        worker_id: work.attempt.map(|(_, worker)| worker.to_string()),
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::convert::{paused, policy, queue_name, schedule_name};
 use crate::defaults;
 use crate::handlers::executions::{group_name, group_of};
-use crate::handlers::label_of;
+use crate::handlers::{label_of, reversed};
 use crate::issues::{At, Issues};
 use crate::problem::Error;
 use punctual_base::ids::{OperationId, Revision, TenantId};
@@ -152,6 +152,9 @@ pub fn selection(
             issues.add(&place.key(name), "invalid", format!("belongs to {whose}"));
         }
     }
+    if let Some(detail) = reversed(filter.due_from.map(|at| at.0), filter.due_to.map(|at| at.0)) {
+        issues.add(&place.key("due_from"), "invalid", detail);
+    }
     let states = filter.state.clone().unwrap_or_default();
     if states.iter().any(|state| state.is_final()) {
         let detail = "holds a final state; only open executions are cancelled";
@@ -241,6 +244,7 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
         reason: row.reason.clone(),
         created_at: row.created_at.into(),
         ended_at: row.ended_at().map(Into::into),
+        hold_until: row.deletion.as_ref().map(|it| it.hold_until.into()),
         matched: row.matched,
         at_least: row.at_least && !is_done,
         done: row.done,

@@ -41,16 +41,7 @@ pub fn queue_spec(issues: &mut Issues, wire: wire::Queue, id: &QueueId) -> Queue
             .filter_map(|(i, name)| tenant(issues, &place.index(i), name))
             .collect()
     });
-    let place = root.key("retention");
-    let retention = wire.retention.unwrap_or_default();
-    let mut keep = |name: &str, value: Option<wire::Span>| {
-        value.map(|v| issues.span(&place.key(name), v, &limits::RETENTION_MS))
-    };
-    let retention = QueueRetention {
-        succeeded: keep("succeeded", retention.succeeded),
-        other: keep("other", retention.other),
-        dead_lettered: keep("dead_lettered", retention.dead_lettered),
-    };
+    let retention = retention(issues, &wire.retention.unwrap_or_default());
     QueueSpec {
         max_pending: bounded(issues, &root.key("max_pending"), wire.max_pending),
         max_leased: bounded(issues, &root.key("max_leased"), wire.max_leased),
@@ -82,17 +73,34 @@ pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> wire::Queue {
             .allowed_tenants
             .as_ref()
             .map(|set| set.iter().map(ToString::to_string).collect()),
-        retention: Some(wire::QueueRetention {
-            succeeded: spec.retention.succeeded.map(Into::into),
-            other: spec.retention.other.map(Into::into),
-            dead_lettered: spec.retention.dead_lettered.map(Into::into),
-        }),
+        retention: Some(retention_out(spec.retention)),
         revision: Some(row.revision.to_string()),
         status: Some(wire::QueueStatus {
             paused: row.paused.as_ref().map(paused),
             created_at: Some(row.created_at.into()),
             backlog,
         }),
+    }
+}
+
+fn retention(issues: &mut Issues, wire: &wire::QueueRetention) -> QueueRetention {
+    let root = At::Root;
+    let place = root.key("retention");
+    let mut keep = |name: &str, value: Option<wire::Span>| {
+        value.map(|v| issues.span(&place.key(name), v, &limits::RETENTION_MS))
+    };
+    QueueRetention {
+        succeeded: keep("succeeded", wire.succeeded),
+        other: keep("other", wire.other),
+        dead_lettered: keep("dead_lettered", wire.dead_lettered),
+    }
+}
+
+fn retention_out(kept: QueueRetention) -> wire::QueueRetention {
+    wire::QueueRetention {
+        succeeded: kept.succeeded.map(Into::into),
+        other: kept.other.map(Into::into),
+        dead_lettered: kept.dead_lettered.map(Into::into),
     }
 }
 
@@ -126,6 +134,11 @@ pub fn tenant_spec(issues: &mut Issues, wire: &wire::Tenant, id: &TenantId) -> T
             &root.key("open_executions_max"),
             wire.open_executions_max,
         ),
+        retention: wire
+            .retention
+            .as_ref()
+            .map(|wire| retention(issues, wire))
+            .filter(|kept| *kept != QueueRetention::default()),
     }
 }
 
@@ -139,8 +152,10 @@ pub fn tenant_out(row: &Tenant) -> wire::Tenant {
         rate: row.spec.rate.as_ref().map(policy::rate_out),
         schedules_max: row.spec.schedules_max,
         open_executions_max: row.spec.open_executions_max,
+        retention: row.spec.retention.map(retention_out),
         revision: Some(row.revision.to_string()),
         status: Some(wire::TenantStatus {
+            deletion: row.deletion.map(|id| id.to_string()),
             paused: row.paused.as_ref().map(paused),
             created_at: Some(row.created_at.into()),
         }),

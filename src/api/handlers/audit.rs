@@ -5,11 +5,10 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::Rights;
 use crate::call::Call;
-use crate::convert::audit::{OBJECTS, audit_out, parts_of};
+use crate::convert::audit::{OBJECTS, audit_out, link_out, parts_of};
 use crate::cursor::ListQuery;
-use crate::handlers::{instant_filter, words};
+use crate::handlers::{range_filter, words};
 use crate::problem::{Code, Error};
-use crate::reads::tenant_no;
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::{TenantId, TenantNo};
@@ -45,6 +44,12 @@ pub fn routes() -> Vec<Route> {
             .param("until", "instant", "Before it.")
             .gives_page::<wire::AuditRecord>("A page.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+        Route::new("GET", "/v1/audit/chain", "listAuditChain", handler!(chain))
+            .says("audit", "The hash chain with its records, oldest link first, checked by the answering node.")
+            .reads()
+            .lists()
+            .gives_page::<wire::AuditLink>("A page; the log is intact if no item of any page has a `problem`.")
+            .refuses(&[Code::InvalidCursor]),
     ]
 }
 
@@ -88,13 +93,15 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if !filter.tenant.as_ref().is_none_or(is_reached) {
         return Err(Refusal::TenantNotFound.into());
     }
-    let range = AuditRange {
-        owners: owners(&api, filter.tenant.as_deref())?,
-        since: instant_filter(&query, "since")?,
-        until: instant_filter(&query, "until")?,
-    };
+    let (since, until) = range_filter(&query, "since", "until")?;
     let page = api.long_read(move |api| {
         let listing = Listing::of(&api.replica);
+        let owners = owners(api, &listing, filter.tenant.as_deref())?;
+        let range = AuditRange {
+            owners,
+            since,
+            until,
+        };
         let start = query.position.as_deref();
         let found = listing.audit(&range, start, query.size(), |record| filter.keeps(record))?;
         Ok(wire::Page {
@@ -106,13 +113,35 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 /// Whose records are looked through. What is done to a tenant itself is filed under nobody.
-fn owners(api: &Api, tenant: Option<&str>) -> Result<Vec<TenantNo>, Error> {
-    let resident = api.replica.resident();
-    let Some(name) = tenant else {
-        let all = resident.tenants.keys().copied();
-        return Ok([NOBODY].into_iter().chain(all).collect());
-    };
-    let id = TenantId::new(name)
+fn owners(api: &Api, listing: &Listing, tenant: Option<&str>) -> Result<Vec<TenantNo>, Error> {
+    let wanted = tenant
+        .map(TenantId::new)
+        .transpose()
         .map_err(|why| Error::parameter("query:tenant", format!("the name {why}")))?;
-    Ok(vec![NOBODY, tenant_no(&resident, &id)?])
+    let deleted = listing.deleted_tenants()?;
+    let resident = api.replica.resident();
+    let all = resident
+        .tenant_numbers
+        .iter()
+        .chain(deleted.iter().map(|row| (&row.id, &row.number)));
+    let meant = all.filter(|(id, _)| wanted.as_ref().is_none_or(|wanted| wanted == *id));
+    let owners: Vec<_> = meant.map(|(_, no)| *no).chain([NOBODY]).collect();
+    if owners == [NOBODY] {
+        return Err(Refusal::TenantNotFound.into());
+    }
+    Ok(owners)
+}
+
+async fn chain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let page = api.long_read(move |api| {
+        let found = Listing::of(&api.replica).audit_chain(query.position.as_deref(), query.size());
+        let detail = "the records at the cursor were pruned meanwhile; begin again without it";
+        let found = found.ok_or_else(|| Error::new(Code::InvalidCursor, detail))?;
+        Ok(wire::Page {
+            items: found.items.into_iter().map(link_out).collect(),
+            next_cursor: query.next(found.next),
+        })
+    });
+    Reply::json(200, &page.await?)
 }

@@ -80,7 +80,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         drop(place);
     };
     let _ends_by_itself = api.runtime.spawn("backup", Box::pin(task));
-    Ok(Reply::pieces(TAR, Pieces::new(total, source)).at_index(index))
+    Ok(Reply::pieces(TAR, Pieces::new(Some(total), source)).at_index(index))
 }
 
 fn pack(api: &Api) -> Result<Packing, Fault> {

@@ -259,6 +259,9 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         peer: body.peer,
         api: body.api,
     };
+    if call.rehearsal.is_some() {
+        return would_add(&api, body.node, address, body.voter);
+    }
     api.consensus.add_learner(body.node, address).await?;
     if body.voter.unwrap_or(defaults::VOTER) {
         promote(&api, body.node).await?;
@@ -271,6 +274,29 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         node: body.node,
         ..wire::Member::default()
     });
+    Reply::json(200, &member)
+}
+
+/// A dry run goes by the list of members, and asks no other node.
+fn would_add(
+    api: &Api,
+    node: u64,
+    address: NodeAddress,
+    voter: Option<bool>,
+) -> Result<Reply, Error> {
+    let members = api.consensus.status().members;
+    let known = members.learners.get(&node).or(members.voters.get(&node));
+    if known.is_some_and(|known| *known != address) {
+        let why = format!("node {node} is a member with another address");
+        return Err(MembershipError::Refused(why).into());
+    }
+    let member = wire::Member {
+        node,
+        peer: address.peer,
+        api: address.api,
+        voter: voter.unwrap_or(defaults::VOTER),
+        ..wire::Member::default()
+    };
     Reply::json(200, &member)
 }
 
@@ -306,7 +332,11 @@ async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let node: u64 = text
         .parse()
         .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a node's number")))?;
-    api.consensus.remove(node).await?;
+    if call.rehearsal.is_none() {
+        api.consensus.remove(node).await?;
+    } else if api.consensus.status().members.voters.keys().eq([&node]) {
+        return Err(MembershipError::Refused("the last voter cannot be removed".into()).into());
+    }
     Ok(Reply::empty())
 }
 
@@ -319,7 +349,7 @@ async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         issues.add_at("/to".into(), "invalid", format!("node {to} is not a voter"));
         issues.finish()?;
     }
-    let transferred = api.consensus.transfer_leader(body.to).await;
+    let transferred = call.rehearsal.is_none() && api.consensus.transfer_leader(body.to).await;
     let answer = wire::Transferred {
         transferred,
         leader: api.consensus.status().leader,
@@ -327,7 +357,10 @@ async fn transfer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &answer)
 }
 
-async fn accept_clock(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
+async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    if call.rehearsal.is_some() {
+        return Reply::json(200, &clock(&api));
+    }
     api.leader.accept_clock();
     // The leader takes office anew for it.
     let accepted = tokio::time::timeout(CLOCK_FOLLOWED, async {
@@ -344,8 +377,10 @@ async fn accept_clock(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     }
 }
 
-async fn snapshot(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    api.consensus.trigger_snapshot().await;
+async fn snapshot(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    if call.rehearsal.is_none() {
+        api.consensus.trigger_snapshot().await;
+    }
     Ok(Reply::empty())
 }
 

@@ -54,6 +54,10 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         ));
     }
     let until = clock.wall().plus(by);
+    if call.rehearsal.is_some() {
+        let now = until.into();
+        return Reply::json(200, &wire::ClockNow { now, left_ms: 0 });
+    }
     // What became due is there when the caller looks. Without a leader, or with more due than fits into the wait, the
     // clock has moved all the same.
     if body.until_idle.unwrap_or_default() {

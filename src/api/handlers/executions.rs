@@ -12,19 +12,17 @@ use crate::Api;
 use crate::actions::{Done, unexpected};
 use crate::call::Call;
 use crate::convert::execution::cancelled_out;
-use crate::convert::operation::operation_of;
 use crate::cursor::ListQuery;
-use crate::handlers::{deleted_reply, instant_filter, label_of, words};
+use crate::handlers::{deleted_reply, words};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reads::{show_execution, tenant_no};
 use crate::reply::{Reply, written_word};
 use crate::routes::{Route, handler};
-use punctual_base::ids::{ExecutionId, Revision, ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::ExecutionState;
-use punctual_model::operation::Selection;
 use punctual_state::reader::Found;
 use punctual_state::reader::lists::{Listing, Selector};
 use punctual_wire as wire;
@@ -132,6 +130,9 @@ fn reads() -> Vec<Route> {
             )
             .param("due_from", "instant", "Due at or after it.")
             .param("due_to", "instant", "Due before it.")
+            .param("finished_from", "instant", "Ended at or after it.")
+            .param("finished_to", "instant", "Ended before it.")
+            .param("prefix", "string", "Only ids that begin with it.")
             .gives_page::<wire::Execution>("A page: open ones, then final ones, newest id first.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor])
     };
@@ -327,24 +328,8 @@ async fn list(
     states: Option<Vec<ExecutionState>>,
 ) -> Result<Reply, Error> {
     let tenant = call.tenant()?;
-    let schedule = match query.filter("schedule") {
-        None => None,
-        Some(text) => Some(
-            ScheduleId::new(text)
-                .map_err(|why| Error::parameter("query:schedule", format!("the name {why}")))?,
-        ),
-    };
-    let selection = Selection {
-        states: states.unwrap_or_default(),
-        schedule: schedule.clone(),
-        queue: query.filter("queue").map(str::to_owned),
-        kind: query.filter("kind").map(str::to_owned),
-        label: query.filter("label").map(label_of),
-        group: parsed(&query, "group", group_of)?,
-        due_from: instant_filter(&query, "due_from")?,
-        due_to: instant_filter(&query, "due_to")?,
-        operation: parsed(&query, "operation", operation_of)?,
-    };
+    let (selection, search) = source::filters(&query, states)?;
+    let schedule = selection.schedule.clone();
     let (no, selector) = {
         let resident = api.replica.resident();
         let reached = call.rights.queues_of(&resident);
@@ -359,6 +344,7 @@ async fn list(
             tenant: no,
             schedule: schedule.as_ref(),
             selector: &selector,
+            search: &search,
         };
         let found = source.page(query.position.as_deref(), query.size())?;
         let mut items = Vec::with_capacity(found.items.len());
@@ -374,16 +360,6 @@ async fn list(
         })
     });
     Reply::json(200, &page.await?)
-}
-
-/// Reads a filter that is a name of ours.
-fn parsed<T>(
-    query: &ListQuery,
-    name: &str,
-    read: impl Fn(&str) -> Result<T, String>,
-) -> Result<Option<T>, Error> {
-    let read = |text| read(text).map_err(|why| Error::parameter(format!("query:{name}"), why));
-    query.filter(name).map(read).transpose()
 }
 
 fn payload(

@@ -146,6 +146,19 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     claim.tenants = call.rights.tenants_of(&api.replica.resident());
     let items: Vec<LeaseRef> = claim.reports.iter().map(|r| r.lease.clone()).collect();
     let heard = heard(&api, &call, &mut claim.reports);
+    if call.rehearsal.is_some() {
+        // No leases: a worker might run them.
+        let results = Box::pin(api.rehearse_reports(&call, claim.worker, claim.reports)).await?;
+        let reports = lease::results_out(&items, &woven(&heard, results));
+        return Reply::json(
+            200,
+            &wire::ClaimResult {
+                reports,
+                server_time: Some(api.leader.now().into()),
+                ..wire::ClaimResult::default()
+            },
+        );
+    }
     let mut claimed = api.leader.claim(claim).await?;
     claimed.reports = woven(&heard, claimed.reports);
     let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
@@ -226,10 +239,15 @@ async fn said(
     let worker = issues.finish_with(worker)?;
     let references: Vec<LeaseRef> = items.iter().map(|item| item.lease.clone()).collect();
     let heard = heard(&api, call, &mut items);
+    let mut results = match call.rehearsal {
+        None => Vec::with_capacity(references.len()),
+        Some(_) => {
+            Box::pin(api.rehearse_reports(call, worker.clone(), std::mem::take(&mut items))).await?
+        }
+    };
     let calls = items
         .chunks(ITEMS_MAX)
         .map(|chunk| api.leader.report(worker.clone(), chunk.to_vec()));
-    let mut results = Vec::with_capacity(references.len());
     let (mut drain, mut index) = (false, 0);
     for reported in futures::future::join_all(calls).await {
         let reported = reported?;

@@ -7,6 +7,7 @@ pub mod cluster;
 mod dev_clock;
 pub mod executions;
 pub mod explain;
+mod feed;
 pub mod kinds;
 pub mod leases;
 pub mod operations;
@@ -15,6 +16,7 @@ mod pauses;
 pub mod queues;
 pub mod schedules;
 pub mod system;
+mod tenant_deletion;
 pub mod tenants;
 pub mod tokens;
 pub mod workers;
@@ -44,9 +46,11 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Operate, kinds::routes()));
     rows.extend(needing(Right::Operate, brakes::routes()));
     rows.extend(needing(Right::Operate, tenants::routes()));
+    rows.push(tenant_deletion::route());
     rows.extend(needing(Right::Work, leases::routes()));
     rows.extend(needing(Right::Operate, workers::routes()));
     rows.extend(audit::routes());
+    rows.extend(feed::routes());
     rows.extend(tokens::routes());
     rows.push(overview::route());
     rows.extend(cluster::routes());
@@ -135,6 +139,27 @@ fn instant_filter(query: &ListQuery, name: &str) -> Result<Option<Timestamp>, Er
             .map_err(|detail| Error::parameter(format!("query:{name}"), detail))
     };
     query.filter(name).map(read).transpose()
+}
+
+/// Reads two filters that are the ends of a range of time.
+fn range_filter(
+    query: &ListQuery,
+    from: &str,
+    to: &str,
+) -> Result<(Option<Timestamp>, Option<Timestamp>), Error> {
+    let range = (instant_filter(query, from)?, instant_filter(query, to)?);
+    match reversed(range.0, range.1) {
+        Some(detail) => Err(Error::parameter(format!("query:{from}"), detail)),
+        None => Ok(range),
+    }
+}
+
+/// What is wrong with a range that begins after its end. It would find nothing, which looks like an answer.
+pub(crate) fn reversed(from: Option<Timestamp>, to: Option<Timestamp>) -> Option<String> {
+    let (from, to) = from.zip(to).filter(|(from, to)| from > to)?;
+    Some(format!(
+        "{from} is later than the end of the range, {to}; swap them"
+    ))
 }
 
 /// Reads a filter that is one of some words, or several of them separated by commas.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::page_of;
 use crate::Api;
-use crate::access::Rights;
+use crate::access::{Right, Rights};
 use crate::actions::{Done, unexpected};
 use crate::call::Call;
 use crate::convert::operation::{Care, changes, operation_of, operation_out, selection, spec};
@@ -97,6 +97,10 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             "has a call of its own: POST /v1/tenants/{tenant}/schedules/{schedule}:backfill";
         issues.add(&root.key("action"), "invalid", detail);
     }
+    if body.action == OperationAction::DeleteTenant {
+        let detail = "has a call of its own: DELETE /v1/tenants/{tenant}";
+        issues.add(&root.key("action"), "invalid", detail);
+    }
     if body.mode.is_some() && body.action != OperationAction::Cancel {
         issues.add(&root.key("mode"), "invalid", "belongs to cancel");
     }
@@ -169,7 +173,10 @@ pub(super) fn shown(
     rights: &Rights,
     row: &Operation,
 ) -> Option<wire::Operation> {
-    let tenant = &resident.tenants.get(&row.tenant)?.id;
+    let tenant = match &row.deletion {
+        Some(deletion) => &deletion.tenant,
+        None => &resident.tenants.get(&row.tenant)?.id,
+    };
     let is_reached = rights.reaches_tenant(tenant.as_str())
         && reaches(rights, row.spec.selection.queue.as_deref());
     is_reached.then(|| operation_out(row, tenant))
@@ -231,7 +238,11 @@ async fn steer(api: Arc<Api>, call: Call, to: Steer) -> Result<Reply, Error> {
     let body: wire::SteerOperation = call.body_or_default()?;
     let id = named(&call)?;
     // Who does not reach it does not find it.
-    api.read_operation(&call, id)?;
+    let action = api.read_operation(&call, id)?.action;
+    if action == OperationAction::DeleteTenant && !call.rights.may(Right::Administer) {
+        let detail = "the deletion of a tenant takes a token with the role admin";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
     let purpose = api.purpose(&call, body.reason)?;
     let done = api.steer_operation(&call, id, to, &purpose).await?;
     let (written, id) = wrote(&done)?;

@@ -54,7 +54,7 @@ pub fn routes() -> Vec<Route> {
             "Script of the docs page.",
         ),
         Route::new("GET", "/v1/limits", "getLimits", handler!(get_limits))
-            .says("system", "Every bound of this contract.")
+            .says("system", "Every bound and default of this contract.")
             .needs(Right::Open)
             .gives::<limits::Limits>(200, "The bounds."),
         Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries))
@@ -178,7 +178,7 @@ async fn docs_script(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
 }
 
 async fn get_limits(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    Reply::json(200, &limits::served())
+    Reply::json(200, &limits::served(crate::defaults::served()))
 }
 
 async fn retries(_: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -33,6 +33,7 @@ pub fn routes() -> Vec<Route> {
             .asks_leader()
             .param("reason", "string", "Why, for the audit log.")
             .gives::<wire::NewToken>(201, "The token, with its secret: told this once.")
+            .gives::<wire::NewToken>(200, "A dry run: the secret is empty.")
     };
     let none: &[Code] = &[Code::TokenNotFound];
     vec![
@@ -237,7 +238,7 @@ async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let keep = issues.span(&root.key("keep_old"), keep, &limits::TOKEN_OVERLAP_MS);
     issues.finish()?;
     let now = api.leader.now();
-    let row = find(&api, call.part("token"))?;
+    let row = find(&api, &call, call.part("token"))?;
     let mut spec = row.spec;
     spec.secrets.truncate(1);
     for old in &mut spec.secrets {
@@ -270,14 +271,20 @@ async fn write(
         expect,
     });
     let done = api.administer(call, object, &purpose, command).await?;
-    let token = shown(&find(api, token.as_str())?);
+    let token = shown(&find(api, call, token.as_str())?);
+    // That of a dry run would open nothing.
+    let secret = if call.rehearsal.is_some() {
+        String::new()
+    } else {
+        secret
+    };
     let reply = Reply::json(201, &wire::NewToken { secret, token })?;
     Ok(reply.at_index(done.index).with("cache-control", "no-store"))
 }
 
-fn find(api: &Api, name: &str) -> Result<Token, Error> {
+fn find(api: &Api, call: &Call, name: &str) -> Result<Token, Error> {
     let now = api.leader.now();
-    let resident = api.replica.resident();
+    let resident = api.state(call);
     let row = resident.tokens.get(name).filter(|row| row.holds(now));
     row.cloned().ok_or_else(not_found)
 }
@@ -315,7 +322,7 @@ fn may_end(rights: &Rights, row: &Token) -> bool {
 }
 
 async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let row = find(&api, call.part("token"))?;
+    let row = find(&api, &call, call.part("token"))?;
     if !may_end(&call.rights, &row) {
         return Err(not_found());
     }

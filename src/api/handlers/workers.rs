@@ -1,5 +1,6 @@
 //! Calls about workers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::Api;
@@ -98,12 +99,19 @@ async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let detail = format!("worker {worker} has not called since the leader took office");
         Error::new(Code::WorkerNotFound, detail)
     };
-    if !api.reaches_worker(&call.rights, &worker) || !api.leader.drain_worker(&worker) {
+    let drains = || call.rehearsal.is_some() || api.leader.drain_worker(&worker);
+    if !api.reaches_worker(&call.rights, &worker) || !drains() {
         return Err(not_seen());
     }
     let seen = api.leader.workers();
     let found = seen.iter().find(|w| w.worker == worker);
-    Reply::json(200, &shown(found.ok_or_else(not_seen)?))
+    Reply::json(
+        200,
+        &wire::Worker {
+            draining: true,
+            ..shown(found.ok_or_else(not_seen)?)
+        },
+    )
 }
 
 async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -112,7 +120,13 @@ async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let detail = format!("worker {worker} has not called since the leader took office");
         return Err(Error::new(Code::WorkerNotFound, detail));
     }
-    let released = api.leader.sign_off(worker.clone()).await?;
+    let released = match call.rehearsal {
+        None => api.leader.sign_off(worker.clone()).await?,
+        Some(_) => {
+            let held = api.state(&call).held.get(&worker).map_or(0, BTreeSet::len);
+            u32::try_from(held).unwrap_or(u32::MAX)
+        }
+    };
     let answer = wire::SignedOff {
         worker_id: worker.to_string(),
         released,

@@ -1,7 +1,7 @@
 //! What apply refused, in words that name the fix.
 
 use super::{Code, Error, LimitMet};
-use punctual_base::ids::{ExecutionId, Revision};
+use punctual_base::ids::{ExecutionId, OperationId, Revision};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::ExecutionState;
@@ -29,6 +29,7 @@ impl From<Refusal> for Error {
                 current,
             } => return quota_met(quota, limit, current),
             Refusal::QueueInUse { open } => return queue_in_use(open),
+            Refusal::TenantDeleting { operation } => return deleting(operation),
             Refusal::TenantNotFound => (
                 Code::TenantNotFound,
                 "the tenant does not exist; create it with PUT /v1/tenants/{tenant}",
@@ -128,6 +129,12 @@ fn blocked(code: Code, blocker: &ExecutionId, why: &str) -> Error {
         blocker: Some(blocker.to_string()),
         ..Error::new(code, format!("execution {blocker} {why}"))
     }
+}
+
+fn deleting(operation: OperationId) -> Error {
+    let detail =
+        format!("operation {operation} is deleting the tenant; abort it to keep the tenant");
+    Error::new(Code::TenantDeleting, detail)
 }
 
 fn queue_in_use(open: u64) -> Error {

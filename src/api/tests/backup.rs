@@ -18,7 +18,7 @@ async fn body(reply: &Reply) -> (Vec<u8>, u64) {
     while let Some(Ok(piece)) = source.recv().await {
         bytes.extend_from_slice(&piece);
     }
-    (bytes, pieces.total)
+    (bytes, pieces.total.unwrap())
 }
 
 #[tokio::test]

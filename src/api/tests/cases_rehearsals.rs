@@ -1,14 +1,18 @@
 //! A dry run is the same write on a copy: its answer is that of the write, as far as it can be known.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use serde_json::Value;
 
-use crate::routes::{Matched, Param};
+use super::access::{ask, guarded};
+use crate::access::Right;
+use crate::routes::{Matched, Route};
 use crate::testing::Node;
 use punctual_base::ids::ExecutionId;
+use punctual_base::time::Clock;
 
-/// Every call that knows `dry_run`, in an order in which each finds what it needs.
+/// Every write but those of [`UNCOMPARED`], in an order in which each finds what it needs.
 const EVERY: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
     ("PUT", "/v1/tenants/acme", r#"{"weight":3}"#),
@@ -123,6 +127,9 @@ const EVERY: &[(&str, &str, &str)] = &[
     ("POST", "/v1/operations/{operation}:abort", ""),
     ("PUT", "/v1/queues/unused", "{}"),
     ("DELETE", "/v1/queues/unused", ""),
+    ("PUT", "/v1/feed", "{}"),
+    ("PUT", "/v1/tenants/leaving", "{}"),
+    ("DELETE", "/v1/tenants/leaving", ""),
     ("POST", "/v1/cluster:pause", r#"{"reason":"move"}"#),
     ("POST", "/v1/cluster:resume", ""),
 ];
@@ -140,7 +147,7 @@ fn comparable(value: &mut Value) {
             members.retain(|name, value| match name.as_str() {
                 "revision" | "incarnation" | "upcoming" | "since" | "state_since" | "log_time"
                 | "figures" | "operation" | "sample" | "done" | "left" | "executions"
-                | "waits_for" => false,
+                | "waits_for" | "hold_until" => false,
                 "execution_id" => !is_minted(value),
                 name => !name.ends_with("_at") && !name.ends_with("_index"),
             });
@@ -171,10 +178,15 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
     let node = Node::leading();
     submitted(&node).await;
     let routes = node.api.routes();
-    let knows = |name| move |param: &Param| param.name == name;
+    let may_change = |route: &&Route| {
+        route.method != "GET"
+            && route.right() != Right::Read
+            && !route.pattern.ends_with(":preview")
+    };
     let dry = routes
         .iter()
-        .filter(|route| route.params.iter().any(knows("dry_run")));
+        .filter(may_change)
+        .filter(|route| UNCOMPARED.iter().all(|(id, ..)| *id != route.id));
     let mut left: BTreeSet<&str> = dry.map(|route| route.id).collect();
     let mut operation = String::new();
     for (method, target, body) in EVERY {
@@ -246,5 +258,123 @@ async fn a_dry_pause_is_refused_where_the_pause_would_be() {
     for target in ["/v1/kinds/k:pause?dry_run=true", "/v1/kinds/k:pause"] {
         let refused = node.ask("POST", target, "").await.must(403);
         assert_eq!(refused.code(), "quota_reached", "{target}");
+    }
+}
+
+/// Calls of workers, of tokens and of the nodes themselves: id, body, and words of the answer. `LEASE` stands for a live one.
+const UNCOMPARED: &[(&str, &str, &str)] = &[
+    (
+        "claim",
+        r#"{"worker_id":"w","queues":["default"]}"#,
+        r#""leases":[]"#,
+    ),
+    (
+        "claimFromQueue",
+        r#"{"worker_id":"w","reports":[{"action":"complete",LEASE}]}"#,
+        "succeeded",
+    ),
+    ("renewLeases", REPORT, "leased"),
+    ("completeLeases", REPORT, "succeeded"),
+    ("failLeases", REPORT, "backing_off"),
+    ("releaseLeases", REPORT, "ready"),
+    (
+        "reportLeases",
+        r#"{"worker_id":"w","leases":[{"action":"complete",LEASE}]}"#,
+        "succeeded",
+    ),
+    (
+        "revokeLeases",
+        r#"{"leases":[{"execution_id":"e"}]}"#,
+        r#""revoked":1"#,
+    ),
+    ("drainWorker", "", r#""draining":true"#),
+    ("signOffWorker", "", r#""released":1"#),
+    ("createToken", NEW_TOKEN, r#""secret":"""#),
+    ("mintToken", NEW_TOKEN, r#""secret":"""#),
+    ("rotateToken", "", r#""secret":"""#),
+    (
+        "addMember",
+        r#"{"node":4,"peer":"h:1","api":"http://h"}"#,
+        "h:1",
+    ),
+    ("removeMember", "", ""),
+    ("transferLeadership", "", "false"),
+    ("acceptClock", "", "confirmed"),
+    ("takeSnapshot", "", ""),
+    ("advanceClock", r#"{"by":"1d"}"#, "2026-03-02"),
+    ("revokeToken", "", ""),
+];
+const REPORT: &str = r#"{"worker_id":"w","leases":[{LEASE}]}"#;
+const NEW_TOKEN: &str = r#"{"token":"new","roles":["viewer"]}"#;
+
+#[tokio::test]
+async fn dry_runs_of_workers_tokens_and_members_change_nothing() {
+    let (node, root) = guarded().await;
+    for (target, body) in [
+        (
+            "/v1/tenants/default/executions",
+            r#"{"execution_id":"e","kind":"a"}"#,
+        ),
+        (
+            "/v1/tenants/default/executions",
+            r#"{"execution_id":"f","kind":"a"}"#,
+        ),
+        ("/v1/tokens", r#"{"token":"t","roles":["viewer"]}"#),
+    ] {
+        ask(&node, &root, "POST", target, body).await.must(201);
+    }
+    let token = node.lease("e").await;
+    let lease = format!(r#""execution_id":"e","attempt":1,"fencing_token":{token}"#);
+    node.wait(punctual_base::time::Millis::secs(1));
+    let image = || {
+        let draining: Vec<_> = node
+            .api
+            .leader
+            .workers()
+            .iter()
+            .map(|w| w.draining)
+            .collect();
+        let state = node.api.replica.resident();
+        let tokens: Vec<_> = state.tokens.values().map(|row| row.revision).collect();
+        (
+            state.leases.clone(),
+            tokens,
+            draining,
+            node.clock.wall(),
+            node.consensus.changes.load(Ordering::SeqCst),
+        )
+    };
+    let before = image();
+    for (id, body, words) in UNCOMPARED {
+        let route = node
+            .api
+            .routes()
+            .iter()
+            .find(|route| route.id == *id)
+            .expect(id);
+        let names = [
+            ("{queue}", "default"),
+            ("{worker}", "w"),
+            ("{token}", "t"),
+            ("{node}", "2"),
+        ];
+        let target = names.iter().fold(
+            format!("{}?dry_run=true", route.pattern),
+            |path, (name, value)| path.replace(name, value),
+        );
+        let dry = ask(
+            &node,
+            &root,
+            route.method,
+            &target,
+            &body.replace("LEASE", &lease),
+        )
+        .await;
+        assert!(
+            dry.header("x-dry-run") == "true" && dry.body.to_string().contains(words),
+            "{id}: {}",
+            dry.body
+        );
+        assert_eq!(image(), before, "{id}");
     }
 }

@@ -279,28 +279,6 @@ async fn delays_grow_to_their_bound_and_never_wrap() {
     }
 }
 
-/// What later versions have is refused by name today, call by call.
-#[tokio::test]
-async fn what_is_not_there_says_so() {
-    let node = Node::leading();
-    let executions = "/v1/tenants/default/executions";
-    node.ask("POST", executions, r#"{"execution_id":"e","kind":"a"}"#)
-        .await
-        .must(201);
-    for (call, what) in [
-        ("GET /v1/events", "change feed"),
-        ("PUT /v1/tenants/default/calendars/c", "calendars"),
-    ] {
-        let (method, target) = call.split_once(' ').unwrap();
-        let answer = node.ask(method, target, "{}").await.must(501);
-        assert_eq!(answer.code(), "not_implemented");
-        assert!(
-            answer.body["detail"].as_str().unwrap().contains(what),
-            "{call}"
-        );
-    }
-}
-
 /// One grammar for every instant: what one field takes, no other refuses, and what readers take differently is refused.
 #[tokio::test]
 async fn an_instant_is_read_the_same_wherever_it_stands() {

@@ -52,6 +52,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         "/leases/0",
     ),
     ("FailLeases", "/v1/leases:fail", r#"{"worker_id":"w"}"#, ""),
+    ("Feed", "PUT /v1/feed", "{}", ""),
     ("HttpCall", SCHEDULES, r#"{"http":{}}"#, "/http"),
     ("KeyLimits", "PUT /v1/tenants/default/keys/k", "{}", ""),
     ("MisfirePolicy", SCHEDULES, r#"{"misfire":{}}"#, "/misfire"),

@@ -28,6 +28,7 @@ const OTHERS: &[&str] = &[
     "getKey",
     "getKeyBrake",
     "getTenant",
+    "deleteTenant",
     "pauseTenant",
     "putKey",
     "putKeyBrake",

@@ -28,6 +28,15 @@ pub(in crate::cli) struct List {
     /// Only what was due before: written as --since.
     #[arg(long, value_name = "TIME", value_parser = past)]
     until: Option<Instant>,
+    /// Only what ended since: written as --since.
+    #[arg(long, value_name = "TIME", value_parser = past)]
+    finished_from: Option<Instant>,
+    /// Only what ended before: written as --since.
+    #[arg(long, value_name = "TIME", value_parser = past)]
+    finished_to: Option<Instant>,
+    /// Only ids that begin with this.
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
     #[command(flatten)]
     list: ListArgs,
 }
@@ -40,6 +49,9 @@ pub(super) async fn run(list: List, client: &Client, output: &Output) -> Result<
             operation: list.made_by.clone(),
             due_from: list.since,
             due_to: list.until,
+            finished_from: list.finished_from,
+            finished_to: list.finished_to,
+            prefix: list.prefix.clone(),
             list: list.list.filter(size, cursor),
         };
         async move { client.list_executions(&filter).await }

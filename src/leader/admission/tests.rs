@@ -52,6 +52,7 @@ impl Bench {
                 created_at: now(),
                 revision: punctual_base::ids::Revision::default(),
                 rate_tat_ns: 0,
+                deletion: None,
             };
             resident.insert_tenant(TenantNo(no), tenant);
         }

@@ -17,7 +17,7 @@ use crate::proposer::{Parcel, Queued};
 use punctual_model::command::Envelope;
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::Outcome;
-use punctual_model::operation::{Operation, OperationId, OperationState};
+use punctual_model::operation::{Operation, OperationId};
 
 /// How often the next step is looked for.
 const LOOK: Duration = Duration::from_millis(50);
@@ -62,7 +62,10 @@ impl Office {
         }
         let replica = Arc::clone(&self.shared.replica);
         let resident = replica.resident();
-        let is_running = |row: &&Operation| row.state == OperationState::Running;
+        // Other operations of a tenant that is being deleted wait: an abort must find everything as it was.
+        let deletion = |row: &Operation| resident.tenants.get(&row.tenant)?.deletion;
+        let is_running =
+            |row: &&Operation| row.goes_on(self.now) && deletion(row).is_none_or(|id| id == row.id);
         let running = resident.operations.values().filter(is_running);
         let running: Vec<&Operation> = running.collect();
         self.pace.look_at = now + if running.is_empty() { BEAT } else { LOOK };

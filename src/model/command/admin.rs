@@ -10,7 +10,7 @@ use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
 use crate::tenant::TenantSpec;
 use punctual_base::ids::{Kind, QueueId, TenantId, TokenId};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 
 /// See each variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,10 @@ pub enum AdminCommand {
     AdvanceRetention(AdvanceRetention),
     /// Creates or replaces a tenant.
     PutTenant(PutTenant),
+    /// Begins the deletion of a tenant.
+    DeleteTenant(DeleteTenant),
+    /// Turns the change feed on or off.
+    PutFeed(PutFeed),
     /// Creates or replaces a queue.
     PutQueue(PutQueue),
     /// Deletes an empty queue.
@@ -81,6 +85,25 @@ pub struct PutTenant {
     pub spec: TenantSpec,
     /// What must hold.
     pub expect: Expect,
+}
+
+/// Closes a tenant and begins the operation that removes it. A repeat answers that operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteTenant {
+    pub tenant: TenantId,
+    /// How long everything stays, so that an abort loses nothing.
+    pub hold: Millis,
+    /// Rows removed in a second, at most.
+    pub rate: u32,
+    /// What must hold.
+    pub expect: Expect,
+}
+
+/// Says whether events are recorded from the next entry on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutFeed {
+    /// How long they are kept; `None` turns the feed off.
+    pub retention: Option<Millis>,
 }
 
 /// Creates or replaces a queue.

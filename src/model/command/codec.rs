@@ -215,6 +215,8 @@ macro_rules! commands {
             2, 1: Admin(AdminCommand::AdvanceWatermarks(AdvanceWatermarks)), |_| 1;
             3, 1: Admin(AdminCommand::AdvanceRetention(AdvanceRetention)), |_| 1;
             4, 1: Admin(AdminCommand::PutTenant(PutTenant)), |_| 1;
+            110, 1: Admin(AdminCommand::DeleteTenant(DeleteTenant)), |_| 1;
+            111, 1: Admin(AdminCommand::PutFeed(PutFeed)), |_| 1;
             5, 1: Admin(AdminCommand::PutQueue(PutQueue)), |_| 1;
             6, 1: Admin(AdminCommand::DeleteQueue(DeleteQueue)), |_| 1;
             7, 1: Admin(AdminCommand::PutKey(PutKey)), |_| 1;

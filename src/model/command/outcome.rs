@@ -268,6 +268,11 @@ pub enum Refusal {
         /// This one.
         blocker: ExecutionId,
     },
+    /// The tenant is being deleted.
+    TenantDeleting {
+        /// By this operation.
+        operation: punctual_base::ids::OperationId,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -43,7 +43,7 @@ impl Apply for PutTenant {
             }
             None => {
                 let count = context.state.tenants.len() as u64;
-                if let Err(refusal) = within(Quota::Tenants, TENANTS_MAX.into(), count) {
+                if let Err(refusal) = within(Quota::Tenants, TENANTS_MAX, count) {
                     return Ok(Err(refusal));
                 }
                 create_tenant(context, self);
@@ -66,6 +66,7 @@ fn create_tenant(context: &mut Context<'_>, command: &PutTenant) {
         created_at: context.now,
         revision: context.revision(),
         rate_tat_ns: 0,
+        deletion: None,
     };
     context.state.insert_tenant(no, row);
     context.touch_tenant(no);
@@ -93,7 +94,7 @@ impl Apply for PutQueue {
             Written::Updated
         } else {
             let count = context.state.queues.len() as u64;
-            if let Err(refusal) = within(Quota::Queues, QUEUES_MAX.into(), count) {
+            if let Err(refusal) = within(Quota::Queues, QUEUES_MAX, count) {
                 return Ok(Err(refusal));
             }
             Written::Created

@@ -13,7 +13,7 @@ use punctual_model::command::outcome::{Quota, Refusal, Written};
 use punctual_model::policy::PauseInfo;
 
 /// Most kinds paused at a time: they are part of the cluster's one row.
-pub(crate) const PAUSED_KINDS_MAX: u64 = 1_000;
+pub(crate) const PAUSED_KINDS_MAX: u64 = punctual_base::limits::PAUSED_KINDS_MAX.max;
 
 /// A scope whose object exists.
 enum Found {

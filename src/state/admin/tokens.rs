@@ -16,9 +16,9 @@ use punctual_model::command::admin::{NoteAccess, PutToken, RevokeToken};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 
 /// Most tokens in a cluster.
-pub(crate) const TOKENS_MAX: usize = 10_000;
+pub(crate) const TOKENS_MAX: usize = punctual_base::limits::TOKENS_MAX.longest();
 /// Most tokens that one token may have minted at a time.
-pub(crate) const CHILDREN_MAX: usize = 100;
+pub(crate) const CHILDREN_MAX: usize = punctual_base::limits::TOKENS_MINTED.longest();
 /// Expired tokens that are forgotten by each new one.
 const FORGET_MAX: usize = 100;
 /// Most notes of one command.

@@ -91,6 +91,16 @@ pub fn renew(view: &dyn View, new: &New) -> Result<Renewed, Fault> {
     }
     state.cluster.index_base = token.saturating_sub(position.index);
     state.cluster.id = new.cluster_id;
+    if state.feed.retention.is_some() {
+        // Consumers may have seen events that are undone now: all of them must begin anew.
+        state.feed.from = token;
+        state.feed.stretches.clear();
+        writes.put(
+            Family::Meta,
+            keys::FEED.to_vec(),
+            value::encode(&state.feed)?,
+        );
+    }
     let row = value::encode(&state.cluster)?;
     writes.put(Family::Meta, keys::CLUSTER.to_vec(), row);
     Ok(Renewed {

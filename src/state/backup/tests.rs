@@ -237,6 +237,17 @@ fn a_restored_cluster_is_alone_gives_higher_numbers_and_ends_every_lease() {
 }
 
 #[test]
+fn consumers_of_the_feed_begin_anew_after_a_restore() {
+    let mut world = World::new();
+    let retention = Some(Millis::days(1));
+    world.one(punctual_model::command::admin::PutFeed { retention }.into());
+    world.plain();
+    let (store, renewed) = restored(&world);
+    let replica = Replica::open(store).expect("opens");
+    assert_eq!(crate::feed::horizon(&replica.resident()), renewed.token);
+}
+
+#[test]
 fn a_state_without_a_past_is_not_renewed() {
     let new = New {
         cluster_id: 1,

@@ -20,11 +20,11 @@ use punctual_store::value::{self, Stored};
 use punctual_store::{Family, keys};
 
 /// Most queues in a cluster.
-pub const QUEUES_MAX: u32 = 10_000;
+pub const QUEUES_MAX: u64 = punctual_base::limits::QUEUES_MAX.max;
 /// Names of deleted queues that are kept; one more, and the queue that was created first is forgotten.
 pub const DELETED_QUEUES_MAX: usize = 10_000;
 /// Most tenants in a cluster.
-pub const TENANTS_MAX: u32 = 10_000;
+pub const TENANTS_MAX: u64 = punctual_base::limits::TENANTS_MAX.max;
 
 /// Rows of memory that the entry changed.
 #[derive(Debug, Default)]
@@ -95,6 +95,16 @@ impl Context<'_> {
     /// Marks a tenant that was inserted whole.
     pub fn touch_tenant(&mut self, no: TenantNo) {
         self.dirty.tenants.insert(no);
+    }
+
+    /// Removes a tenant that has nothing left.
+    pub fn remove_tenant(&mut self, no: TenantNo) {
+        self.dirty.tenants.insert(no);
+        self.dirty.usage.insert(no);
+        self.state.usage.remove(&no);
+        if let Some(row) = self.state.tenants.remove(&no) {
+            self.state.tenant_numbers.remove(&row.id);
+        }
     }
 
     /// A queue, to be changed.

@@ -194,7 +194,11 @@ fn a_chosen_id_whose_history_has_passed_is_free() {
     let lease = world.grant("w1", &id).lease;
     world.report("w1", &lease, complete());
     world.advance(Millis::days(5));
-    let class = history::class_for(&world.state, QueueNo::DEFAULT, ExecutionState::Succeeded);
+    let class = history::class_for(
+        &world.state,
+        (TenantNo::DEFAULT, QueueNo::DEFAULT),
+        ExecutionState::Succeeded,
+    );
     world.one(Command::Admin(AdminCommand::AdvanceRetention(
         punctual_model::command::admin::AdvanceRetention {
             classes: vec![(class.0, class.first_kept(world.now))],

@@ -11,11 +11,13 @@ mod audit;
 mod groups;
 mod merge;
 mod page;
+mod search;
 mod selector;
 mod walk;
 
 pub use audit::{AuditRange, Audited};
 pub use page::{EXAMINED_MAX, PageOf, Size};
+pub use search::Search;
 pub use selector::{Selector, has_label};
 
 use std::sync::Arc;
@@ -29,7 +31,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::cluster::ClusterState;
-use punctual_model::execution::{Execution, FinalExecution};
+use punctual_model::execution::Execution;
 use punctual_model::history::LedgerRow;
 use punctual_model::lease::Lease;
 use punctual_model::retention::RetentionClass;
@@ -167,18 +169,18 @@ impl Listing {
         size: Size,
         keep: impl FnMut(&Found) -> bool,
     ) -> Result<PageOf<Found>, Fault> {
-        self.walk_open(tenant, before, Filling::new(size), keep)
+        self.search_open(tenant, &Search::default(), before, size, keep)
     }
 
     fn walk_open(
         &self,
-        tenant: TenantNo,
+        (tenant, beginning): (TenantNo, &str),
         before: Option<&[u8]>,
         page: Filling<Found>,
         mut keep: impl FnMut(&Found) -> bool,
     ) -> Result<PageOf<Found>, Fault> {
-        let prefix = named_prefix(keys::EXECUTION, tenant);
-        let leases = named_prefix(keys::LEASE, tenant);
+        let range = |tag| [&named_prefix(tag, tenant), beginning.as_bytes()].concat();
+        let (prefix, leases) = (range(keys::EXECUTION), range(keys::LEASE));
         let size = page.size;
         self.filtered(&prefix, (before, Direction::Backward), page, |rows| {
             let values = self.companions(&leases, rows)?;
@@ -234,7 +236,7 @@ impl Listing {
         }
         let older = older.as_str().as_bytes();
         let start = before.map_or(older, |before| before.min(older));
-        self.walk_open(tenant, Some(start), page, |found| {
+        self.walk_open((tenant, ""), Some(start), page, |found| {
             let occurrence = found.execution().occurrence.as_ref();
             occurrence.is_some_and(|o| o.schedule == *schedule) && keep(found)
         })
@@ -249,14 +251,9 @@ impl Listing {
         tenant: TenantNo,
         before: Option<&[u8]>,
         size: Size,
-        mut keep: impl FnMut(&Found) -> bool,
+        keep: impl FnMut(&Found) -> bool,
     ) -> Result<PageOf<Found>, Fault> {
-        let prefixes = self.buckets(|class, bucket| keys::final_prefix(class, bucket, tenant));
-        self.merged(prefixes, before, size, |_, _, bytes| {
-            let done: FinalExecution = value::decode(bytes)?;
-            let found = Found::Final(Box::new(done));
-            Ok(keep(&found).then(|| weighed(found, bytes.len(), size)))
-        })
+        self.search_final(tenant, &Search::default(), before, size, keep)
     }
 
     /// The ledger of a schedule before `before`, newest nominal time first. `lapsed` is what the schedule of `incarnation` will
@@ -396,3 +393,6 @@ fn named_prefix(tag: u8, tenant: TenantNo) -> Vec<u8> {
     prefix.extend_from_slice(&tenant.0.to_be_bytes());
     prefix
 }
+
+#[cfg(test)]
+mod tests;

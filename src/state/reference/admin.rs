@@ -42,6 +42,8 @@ impl Model {
             }
             AdminCommand::AdvanceRetention(c) => self.retention(c),
             AdminCommand::PutTenant(c) => self.put_tenant(c),
+            AdminCommand::DeleteTenant(c) => self.delete_tenant(c),
+            AdminCommand::PutFeed(c) => self.put_feed(c.retention),
             AdminCommand::PutQueue(c) => self.put_queue(c),
             AdminCommand::DeleteQueue(c) => self.delete_queue(&c.queue, c.expect),
             AdminCommand::PutKey(c) => self.put_key(c),
@@ -108,6 +110,7 @@ impl Model {
                 created_at: self.now,
                 revision: Revision::default(),
                 rate_tat_ns: 0,
+                deletion: None,
             },
         };
         if tenant.spec.rate != command.spec.rate {

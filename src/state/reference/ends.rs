@@ -98,10 +98,14 @@ impl Model {
         row.buffered = false;
         row.due_key = None;
         let retention = self.queues[&row.queue.0].spec.retention;
+        let tenant = self.tenants[&name.0].spec.retention.unwrap_or_default();
+        self.event(&format!("execution.{}", state.as_str()), name);
         let (own, default) = match state {
-            ExecutionState::Succeeded => (retention.succeeded, DAYS_3),
-            ExecutionState::DeadLettered => (retention.dead_lettered, DAYS_90),
-            _ => (retention.other, DAYS_30),
+            ExecutionState::Succeeded => (retention.succeeded.or(tenant.succeeded), DAYS_3),
+            ExecutionState::DeadLettered => {
+                (retention.dead_lettered.or(tenant.dead_lettered), DAYS_90)
+            }
+            _ => (retention.other.or(tenant.other), DAYS_30),
         };
         let class = own.map_or(default, |keep| class_keeping(keep.0));
         let bucket = class_bucket(class, self.now);

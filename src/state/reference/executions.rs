@@ -133,6 +133,7 @@ impl Model {
             };
             self.chosen.insert(name.clone(), chosen);
         }
+        self.event("execution.created", &name);
         self.enter_dependent(&row);
         self.put_in_place(&mut row);
         let open = Open {

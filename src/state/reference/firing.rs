@@ -142,6 +142,10 @@ impl Model {
     /// Records a skip, joined to an equal neighbour of the same day.
     pub(super) fn skip(&mut self, planned: &mut Planned, record: &SkipRecord) {
         *planned.status.skipped.entry(record.reason).or_default() += record.count;
+        self.event(
+            "schedule.skipped",
+            &(planned.row.tenant.0, planned.row.id.to_string()),
+        );
         let today = class_bucket(DAYS_30, self.now);
         let mut whole = record.clone();
         if let Some(LastSkip { key, record: last }) = &planned.status.last_skip {

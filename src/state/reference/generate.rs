@@ -17,6 +17,7 @@ use punctual_model::tenant::TenantSpec;
 
 mod operations;
 mod schedules;
+pub(super) mod tenants;
 mod tokens;
 mod work;
 
@@ -147,6 +148,9 @@ fn envelope(command: Command, now: Timestamp, dice: &mut Dice) -> Envelope {
 }
 
 fn command(model: &Model, dice: &mut Dice) -> Command {
+    if let Some(step) = tenants::step(model, dice) {
+        return step;
+    }
     match dice.below(103) {
         100.. => put_brake(dice).into(),
         0..=13 => Command::Admin(admin(model, dice)),
@@ -195,6 +199,9 @@ fn rate(dice: &mut Dice) -> RateLimit {
 }
 
 fn admin(model: &Model, dice: &mut Dice) -> AdminCommand {
+    if dice.once_in(12) {
+        return tenants::admin(model, dice);
+    }
     if dice.once_in(8) {
         return tokens::command(model, dice);
     }

@@ -25,7 +25,10 @@ use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
 use punctual_model::command::{Batch, Command, codec};
 use punctual_model::execution::{Execution, FinalExecution};
-use punctual_model::history::{AuditRecord, ChosenId, DeadGroup, LedgerRow, UniqueHolder};
+use punctual_model::feed::{FeedRow, FeedState};
+use punctual_model::history::{
+    AuditLink, AuditRecord, ChainPoint, ChosenId, DeadGroup, DeletedTenant, LedgerRow, UniqueHolder,
+};
 use punctual_model::lease::Lease;
 use punctual_model::operation::Operation;
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
@@ -93,6 +96,7 @@ fn print(line: &Line) -> String {
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState
+            FeedState FeedRow ChainPoint AuditLink DeletedTenant
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
             ChosenId UniqueHolder DeletedQueue Brake Token DeadGroup Operation)
     };

@@ -134,6 +134,7 @@ impl Model {
             progress: Vec::new(),
         };
         self.granted.push(name.1.clone());
+        self.event("execution.leased", &name);
         let open = self.open.get_mut(&name).expect("there");
         open.lease = Some(lease.clone());
         open.row.due_key = None;
@@ -374,6 +375,13 @@ impl Model {
                     || key[0] == class(kept.other, DAYS_30)
                     || key[0] == class(kept.dead_lettered, DAYS_90)
             });
+            let mut own = self
+                .tenants
+                .values()
+                .filter_map(|row| row.spec.retention)
+                .flat_map(|kept| [kept.succeeded, kept.other, kept.dead_lettered])
+                .flatten();
+            let in_use = in_use || own.any(|keep| key[0] == class_keeping(keep.0));
             assert!(usize::from(key[0]) < CLASS_HOURS.len());
             if bucket < yesterday || !in_use {
                 return None;
@@ -481,6 +489,9 @@ impl Model {
             },
             truncated: ending.truncated && self.cluster.level() > 1,
         });
+        if let Next::Again(..) = next {
+            self.event("execution.requeued", name);
+        }
         let followed = match next {
             Next::Final(state, reason) => {
                 self.open.get_mut(name).expect("open").row = row;

@@ -17,7 +17,8 @@ use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
 use punctual_model::execution::{Execution, ExecutionState, StoredPayload};
-use punctual_model::history::{ChosenId, DeadGroup, UniqueHolder};
+use punctual_model::feed::FeedRow;
+use punctual_model::history::{AuditLink, ChosenId, DeadGroup, DeletedTenant, UniqueHolder};
 use punctual_model::lease::Lease;
 use punctual_model::operation::Operation;
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
@@ -309,6 +310,11 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
                 .insert(due::decode(level, &key).expect("a due key"));
         }
     }
+    see_history(&mut seen, view);
+    seen
+}
+
+fn see_history(seen: &mut Observed, view: &dyn View) {
     for (key, bytes) in rows(view, Family::History, &[]) {
         let record = match key[9] {
             b'G' => {
@@ -316,13 +322,29 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
                 Record::Group(group.count, group.groups)
             }
             b'E' => Record::Final(Box::new(value::decode(&bytes).expect("a final one"))),
+            b'F' => {
+                let row: FeedRow = value::decode(&bytes).expect("events");
+                let mut all: Vec<_> = row
+                    .events
+                    .into_iter()
+                    .map(|e| (e.record.action, e.record.target))
+                    .collect();
+                all.sort();
+                Record::Events(all)
+            }
+            b'H' => {
+                let link: AuditLink = value::decode(&bytes).expect("a link");
+                Record::Link(link.point.number, link.records.len())
+            }
+            b'T' => {
+                Record::DeletedTenant(value::decode::<DeletedTenant>(&bytes).expect("a name").id)
+            }
             b'O' => Record::Ledger(value::decode(&bytes).expect("a ledger row")),
             b'A' => Record::Audit(value::decode(&bytes).expect("an audit record")),
             other => panic!("tag {other}"),
         };
         seen.history.insert(key, record);
     }
-    seen
 }
 
 fn u32_at(key: &[u8], at: usize) -> u32 {

@@ -31,7 +31,7 @@ impl Model {
         }
     }
 
-    fn begin_operation(&mut self, command: &CreateOperation) -> Answer {
+    pub(super) fn begin_operation(&mut self, command: &CreateOperation) -> Answer {
         let tenant = self.tenant(&command.tenant)?;
         let is_open = |row: &&Operation| {
             row.tenant.0 == tenant
@@ -69,6 +69,7 @@ impl Model {
             executions: Tally::default(),
             resumed_from: Tally::default(),
             resumed_at: None,
+            deletion: None,
         };
         self.operations.insert(id, row);
         self.audit_operation("create", id);
@@ -132,6 +133,9 @@ impl Model {
                 "abort"
             }
         };
+        if command.to == Steer::Abort {
+            self.keep_tenant(id);
+        }
         self.audit_operation(verb, id);
         wrote(Written::Updated, id)
     }
@@ -150,6 +154,9 @@ impl Model {
             received_at: self.now,
         };
         let leader = std::mem::replace(&mut self.caller, own);
+        if before.deletion.is_some() {
+            return self.step_deletion(id);
+        }
         self.operation = Some(id);
         let mut last = None;
         let mut waits_for = None;

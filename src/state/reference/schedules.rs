@@ -92,6 +92,8 @@ impl Model {
             self.audit(tenant, "schedule.put", target);
         } else if matches!(self.caller.actor, Actor::Named(_)) || self.caller.reason.is_some() {
             self.audit(tenant, "schedule.create", target);
+        } else {
+            self.event("schedule.create", &name);
         }
         let answer = planned.wrote(did);
         self.schedules.insert(name, planned);
@@ -227,6 +229,7 @@ impl Model {
                     && at.plus(present.row.spec.keep_for) <= self.now =>
             {
                 self.schedules.remove(&name);
+                self.event("schedule.removed", &name);
                 Ok(Outcome::Done)
             }
             _ => Err(Refusal::Superseded),

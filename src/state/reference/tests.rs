@@ -12,14 +12,16 @@ use super::generate::{self, Dice};
 use super::{Model, Record, observe};
 use crate::machine::Machine;
 use crate::replica::{BatchAnswer, Replica};
-use crate::testkit::is_sound;
+use crate::testkit::{is_sound, rows, tenant_id};
+use punctual_base::time::Millis;
+use punctual_model::command::admin::{PutFeed, PutTenant, RaiseLevel};
 use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::outcome::Outcome;
 use punctual_model::command::schedules::DeleteSchedule;
 use punctual_model::command::{Batch, Command, Envelope, Expect, codec};
-use punctual_model::tenant::TenantUsage;
+use punctual_model::tenant::{TenantSpec, TenantUsage};
 use punctual_store::log::{LogBody, LogRecord, Position};
-use punctual_store::{MemStore, StateStore, View};
+use punctual_store::{Family, MemStore, StateStore, View};
 
 /// Histories in a run: fewer where nothing is optimised.
 const HISTORIES: u32 = if cfg!(debug_assertions) { 400 } else { 2_500 };
@@ -258,6 +260,57 @@ fn brakes_do_what_the_model_does() {
         opening > 0 && spared > 0,
         "{opening} opening, {spared} spared"
     );
+}
+
+/// Whatever histories store for a tenant, also of kinds that are added later, must go with it. The feed and the chain are on.
+#[test]
+fn a_deleted_tenant_leaves_no_row() {
+    let mut removed = 0;
+    for seed in 0..30 {
+        let real = Real::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        for index in 1..=80 {
+            let mut batch = generate::batch(&model, &mut dice);
+            let more: Vec<Command> = match index {
+                1 => vec![
+                    RaiseLevel {
+                        to: 2,
+                        cluster_id: 1,
+                    }
+                    .into(),
+                    PutFeed {
+                        retention: Some(Millis::hours(1)),
+                    }
+                    .into(),
+                    PutTenant {
+                        tenant: tenant_id("a"),
+                        spec: TenantSpec::default(),
+                        expect: Expect::Any,
+                    }
+                    .into(),
+                ],
+                55 | 65 => vec![generate::tenants::delete(&model, &mut dice).into()],
+                _ => Vec::new(),
+            };
+            batch
+                .commands
+                .extend(more.into_iter().map(Envelope::leader));
+            step(&mut model, index, &batch, &real)
+                .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        }
+        for no in (2..model.cluster.next_tenant).filter(|no| !model.tenants.contains_key(no)) {
+            removed += 1;
+            for family in [Family::Meta, Family::Live, Family::Body] {
+                // These letters are followed by the number of a queue, or of an operation.
+                let is_its = |key: &Vec<u8>| {
+                    !b"Qqco".contains(&key[0]) && key[1..].starts_with(&no.to_be_bytes())
+                };
+                let left = rows(real.view(), family, &[]).into_keys().find(is_its);
+                assert_eq!(left, None, "seed {seed}, {family:?}");
+            }
+        }
+    }
+    assert!(removed > 10, "{removed}");
 }
 
 /// Deletes every schedule and cancels every execution.

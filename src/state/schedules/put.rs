@@ -186,6 +186,8 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     if matches!(context.caller.actor, Actor::Named(_)) || context.caller.reason.is_some() {
         let target = target(&command.tenant, &command.id);
         context.audit(tenant, "schedule.create", target)?;
+    } else {
+        context.feed_unaudited("schedule.create", || target(&command.tenant, &command.id));
     }
     Ok(Ok(answer(Written::Created, &schedule)))
 }

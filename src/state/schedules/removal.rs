@@ -70,6 +70,7 @@ impl Apply for RemoveSchedule {
             return Ok(Err(Refusal::Superseded));
         }
         erase(context, &schedule, status)?;
+        context.feed_schedule("removed", &schedule, None);
         Ok(Ok(Outcome::Done))
     }
 }

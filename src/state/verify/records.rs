@@ -1,12 +1,18 @@
 //! Bodies, unique keys, pointers, idempotency answers and history.
 
 use super::{Check, row_name};
+use crate::audit;
 use crate::history::is_kept;
+use crate::reader::lists::Size;
+use crate::replica::token_of;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::command::outcome::IdempotencyRecord;
 use punctual_model::execution::{Execution, FinalExecution, StoredPayload};
-use punctual_model::history::{AuditRecord, ChosenId, DeadGroup, LedgerRow, UniqueHolder};
+use punctual_model::feed::FeedRow;
+use punctual_model::history::{
+    AuditRecord, ChosenId, DeadGroup, DeletedTenant, LedgerRow, UniqueHolder,
+};
 use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, keys};
 
@@ -134,6 +140,27 @@ impl Check<'_> {
         Ok(())
     }
 
+    pub(super) fn audit_chain(&mut self) {
+        let state = (&self.resident.cluster, token_of(self.resident));
+        let mut position = None::<Vec<u8>>;
+        while let Some(page) = audit::check(
+            self.view,
+            state,
+            position.as_deref(),
+            Size::of(super::PAGE_ROWS),
+        ) {
+            for found in page.items {
+                if let Some(what) = found.problem {
+                    self.problem(|| format!("audit log at index {}", found.token), what);
+                }
+            }
+            position = page.next;
+            if position.is_none() {
+                break;
+            }
+        }
+    }
+
     /// Every kept row of history decodes and has its place.
     pub(super) fn history(&mut self) -> Result<(), Fault> {
         self.each(Family::History, |check, key, bytes| {
@@ -150,6 +177,16 @@ impl Check<'_> {
                         .map(drop)
                 }
                 Some(&keys::DEAD_GROUP) => check.dead_group(key, bytes),
+                Some(&keys::EVENTS) => check
+                    .decode::<FeedRow>(Family::History, key, bytes)
+                    .map(drop),
+                Some(&keys::DELETED_TENANT) => check
+                    .decode::<DeletedTenant>(Family::History, key, bytes)
+                    .map(drop),
+                Some(&keys::CHAIN_LINK) => {
+                    check.count("audit links");
+                    Ok(())
+                }
                 Some(&keys::AUDIT) => {
                     check.count("audit records");
                     check

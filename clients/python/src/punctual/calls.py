@@ -87,6 +87,23 @@ AttemptOutcome = Literal[
 ]
 
 
+class AuditLink(TypedDict):
+    """The audit records of one log entry, as a link of the hash chain."""
+
+    hash: str | None
+    """SHA-256 over `previous`, `link`, `log_index` and the records, in hexadecimal digits."""
+    link: int | None
+    """Its number, from 1; `null`: a record that is in no link, or only a problem."""
+    log_index: int
+    """The `X-Log-Index` of the write."""
+    previous: str | None
+    """Hash of the link before it."""
+    problem: str | None
+    """What the answering node finds wrong here; `null`: nothing."""
+    records: list[LinkedRecord]
+    """In the order in which they are hashed."""
+
+
 class AuditRecord(TypedDict):
     """One change by a person, or by the server on a person's behalf."""
 
@@ -704,6 +721,61 @@ class FailLeases(TypedDict):
     """Id of the worker, as in its claims."""
 
 
+class Feed(TypedDict):
+    """Settings of the change feed."""
+
+    enabled: NotRequired[bool | None]
+    """Whether events are recorded. A new cluster records none."""
+    retention: NotRequired[Span | None]
+    """From 1h to 400d."""
+
+
+class FeedEvent(TypedDict):
+    """One change."""
+
+    action: str
+    """Object and verb, such as `execution.succeeded` or `schedule.pause`."""
+    actor: str
+    """Who wanted it: a name, `anonymous`, or `leader` for the server and for workers."""
+    at: Instant
+    """When it happened, on the cluster's clock."""
+    attempt: int | None
+    """Number of the latest attempt."""
+    cause: str | None
+    """Why it happened: the execution's `cause` or `final_reason`, the attempt's `outcome`, or the reason of a skip."""
+    event_id: str
+    """Its position, the same on every node. Give it as `after` to resume behind it."""
+    id: str
+    """Name of the object."""
+    kind: str | None
+    """Kind of the work."""
+    log_index: int
+    """The `X-Log-Index` of the write."""
+    queue: str | None
+    """Queue of the work; `null` in events that are audit records, as all that follows."""
+    reason: str | None
+    """Why, in their words."""
+    request_id: str | None
+    """Id of the request, for support."""
+    schedule_id: str | None
+    """Its schedule, if it has one."""
+    tenant: str | None
+    """Owner of the object, or the tenant itself; `null`: it belongs to none."""
+    worker_id: str | None
+    """Who had that attempt."""
+
+
+class FeedEvents(TypedDict):
+    """Answer of a poll."""
+
+    events: list[FeedEvent]
+    """Oldest first."""
+    more: bool
+    """The end of the feed was not reached: ask again at once."""
+    next: str
+    """`after` of the next call. It also moves past events that the filters leave out."""
+
+
 class FieldError(TypedDict):
     """One wrong place in a request."""
 
@@ -931,8 +1003,27 @@ class Limit(TypedDict):
 class Limits(TypedDict):
     """Answer of `GET /v1/limits`."""
 
+    defaults: dict[str, Json]
+    """What a request means where it says nothing, by `Type.field` or `query.parameter`."""
     limits: list[Limit]
     """All of them, in order of their names."""
+
+
+class LinkedRecord(TypedDict):
+    """What is hashed of an audit record."""
+
+    action: str
+    """Object and verb, such as `schedule.pause`."""
+    actor: str
+    """Who did it."""
+    at: Instant
+    """When it was done, on the cluster's clock."""
+    reason: str | None
+    """Why, in their words."""
+    request_id: str | None
+    """Id of the request."""
+    target: str
+    """Name of the object; `tenant/name` if a tenant owns it."""
 
 
 # What ended the lease that a stale call names.
@@ -1115,6 +1206,7 @@ Operation = TypedDict("Operation", {
     "executions": "OperationExecutions",
     "filter": "OperationFilter",
     "from": "Instant | None",
+    "hold_until": "Instant | None",
     "left": "int",
     "matched": "int",
     "max_failed": "int",
@@ -1144,6 +1236,7 @@ OperationAction = Literal[
     "delete_schedules",
     "backfill",
     "update_schedules",
+    "delete_tenant",
 ]
 
 
@@ -2068,6 +2161,8 @@ class Tenant(TypedDict):
     """Most open executions; for one more, submitting is refused and an occurrence is skipped. `null`: no bound."""
     rate: NotRequired[Rate | None]
     """How many leases may be granted in a span of time; the rest waits. `null`: no bound."""
+    retention: NotRequired[QueueRetention | None]
+    """How long its final executions are kept where their queue does not say."""
     revision: NotRequired[str | None]
     """Opaque; the ETag. Checked in a request if present."""
     schedules_max: NotRequired[int | None]
@@ -2096,6 +2191,8 @@ class TenantStatus(TypedDict):
 
     created_at: Instant | None
     """When it came into being."""
+    deletion: str | None
+    """The operation that is deleting it; `null`: none is."""
     paused: Paused | None
     """Who paused it, when and why; `null`: it is not paused."""
 
@@ -2315,6 +2412,13 @@ ZoneChange = TypedDict("ZoneChange", {
 OccurrenceReason = Union[FinalReason, SkipReason]
 
 
+class AuditLinkPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[AuditLink]
+    next_cursor: str | None
+
+
 class AuditRecordPage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
@@ -2446,6 +2550,21 @@ class Calls:
             },
         )
 
+    def list_audit_chain(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> AuditLinkPage:
+        """The hash chain with its records, oldest link first, checked by the answering node."""
+        return self.call(
+            "GET",
+            "/v1/audit/chain",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
     def list_brakes(
         self,
         *,
@@ -2470,17 +2589,17 @@ class Calls:
         """The cluster as the answering node sees it."""
         return self.call("GET", "/v1/cluster", query={"consistency": consistency, "min_index": min_index})
 
-    def add_member(self, body: AddMember) -> Member:
+    def add_member(self, body: AddMember, *, dry_run: bool | None = None) -> Member:
         """Lets an empty node join; answers when it votes."""
-        return self.call("POST", "/v1/cluster/members", body)
+        return self.call("POST", "/v1/cluster/members", body, query={"dry_run": dry_run})
 
-    def remove_member(self, node: str) -> None:
+    def remove_member(self, node: str, *, dry_run: bool | None = None) -> None:
         """Removes a node, dead or alive; its id is never used again."""
-        return self.call("POST", f"/v1/cluster/members/{_part(node)}:remove")
+        return self.call("POST", f"/v1/cluster/members/{_part(node)}:remove", query={"dry_run": dry_run})
 
-    def accept_clock(self) -> LeaderClock:
+    def accept_clock(self, *, dry_run: bool | None = None) -> LeaderClock:
         """Vouches for the leader's wall clock as it is now; answers when time follows it."""
-        return self.call("POST", "/v1/cluster:accept-clock")
+        return self.call("POST", "/v1/cluster:accept-clock", query={"dry_run": dry_run})
 
     def pause_cluster(
         self,
@@ -2516,19 +2635,80 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
-    def take_snapshot(self) -> None:
+    def take_snapshot(self, *, dry_run: bool | None = None) -> None:
         """Takes a snapshot on the answering node and purges its log."""
-        return self.call("POST", "/v1/cluster:snapshot")
+        return self.call("POST", "/v1/cluster:snapshot", query={"dry_run": dry_run})
 
-    def transfer_leadership(self, body: TransferLeadership | None = None) -> Transferred:
+    def transfer_leadership(
+        self,
+        body: TransferLeadership | None = None,
+        *,
+        dry_run: bool | None = None,
+    ) -> Transferred:
         """Hands leadership to another voter."""
-        return self.call("POST", "/v1/cluster:transfer-leadership", body)
+        return self.call("POST", "/v1/cluster:transfer-leadership", body, query={"dry_run": dry_run})
 
-    def advance_clock(self, body: AdvanceClock) -> ClockNow:
+    def advance_clock(self, body: AdvanceClock, *, dry_run: bool | None = None) -> ClockNow:
         """Moves the clock of `serve --dev --clock manual`, and answers when what became due has been decided (or after
         10 s; with `until_idle` after 50 s).
         """
-        return self.call("POST", "/v1/dev/clock:advance", body)
+        return self.call("POST", "/v1/dev/clock:advance", body, query={"dry_run": dry_run})
+
+    def poll_events(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        after: str | None = None,
+        tenant: str | None = None,
+        action: str | None = None,
+        queue: str | None = None,
+        kind: str | None = None,
+        page_size: int | None = None,
+        wait_ms: int | None = None,
+    ) -> FeedEvents:
+        """Reads the next changes, in order, or waits for one."""
+        return self.call(
+            "GET",
+            "/v1/events:poll",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "after": after,
+                "tenant": tenant,
+                "action": action,
+                "queue": queue,
+                "kind": kind,
+                "page_size": page_size,
+                "wait_ms": wait_ms,
+            },
+        )
+
+    def get_feed(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Feed:
+        """Whether the change feed is on, and its retention."""
+        return self.call("GET", "/v1/feed", query={"consistency": consistency, "min_index": min_index})
+
+    def put_feed(
+        self,
+        body: Feed,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Feed:
+        """Turns the change feed on or off, or sets its retention."""
+        return self.call(
+            "PUT",
+            "/v1/feed",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
 
     def list_paused_kinds(
         self,
@@ -2613,36 +2793,42 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
-    def claim(self, body: Claim) -> ClaimResult:
+    def claim(self, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
         """Asks for work of several queues, in order of preference."""
-        return self.call("POST", "/v1/leases:claim", body)
+        return self.call("POST", "/v1/leases:claim", body, query={"dry_run": dry_run})
 
-    def complete_leases(self, body: CompleteLeases) -> ReportResults:
+    def complete_leases(self, body: CompleteLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Reports success."""
-        return self.call("POST", "/v1/leases:complete", body)
+        return self.call("POST", "/v1/leases:complete", body, query={"dry_run": dry_run})
 
-    def fail_leases(self, body: FailLeases) -> ReportResults:
+    def fail_leases(self, body: FailLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Reports failure."""
-        return self.call("POST", "/v1/leases:fail", body)
+        return self.call("POST", "/v1/leases:fail", body, query={"dry_run": dry_run})
 
-    def release_leases(self, body: ReleaseLeases) -> ReportResults:
+    def release_leases(self, body: ReleaseLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Gives leases back; no attempt is spent."""
-        return self.call("POST", "/v1/leases:release", body)
+        return self.call("POST", "/v1/leases:release", body, query={"dry_run": dry_run})
 
-    def renew_leases(self, body: RenewLeases) -> ReportResults:
+    def renew_leases(self, body: RenewLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Renews leases."""
-        return self.call("POST", "/v1/leases:renew", body)
+        return self.call("POST", "/v1/leases:renew", body, query={"dry_run": dry_run})
 
-    def report_leases(self, body: ReportLeases) -> ReportResults:
+    def report_leases(self, body: ReportLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Reports completions, failures and releases together."""
-        return self.call("POST", "/v1/leases:report", body)
+        return self.call("POST", "/v1/leases:report", body, query={"dry_run": dry_run})
 
-    def revoke_leases(self, body: RevokeLeases, *, reason: str | None = None) -> RevokeResult:
+    def revoke_leases(
+        self,
+        body: RevokeLeases,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> RevokeResult:
         """Takes leases away at an operator's request; each counts as a lease loss."""
-        return self.call("POST", "/v1/leases:revoke", body, query={"reason": reason})
+        return self.call("POST", "/v1/leases:revoke", body, query={"dry_run": dry_run, "reason": reason})
 
     def get_limits(self) -> Limits:
-        """Every bound of this contract."""
+        """Every bound and default of this contract."""
         return self.call("GET", "/v1/limits")
 
     def list_operations(
@@ -2854,9 +3040,9 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
-    def claim_from_queue(self, queue: str, body: Claim) -> ClaimResult:
+    def claim_from_queue(self, queue: str, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
         """Asks for work of one queue, waiting for it if need be."""
-        return self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body)
+        return self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body, query={"dry_run": dry_run})
 
     def queue_stats(
         self,
@@ -2935,6 +3121,24 @@ class Calls:
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
         )
 
+    def delete_tenant(
+        self,
+        tenant: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        hold: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> Operation:
+        """Pauses and closes a tenant now, and removes all that it has after a hold. Abort the operation to keep it."""
+        return self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}",
+            query={"dry_run": dry_run, "reason": reason, "hold": hold},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
     def get_tenant(
         self,
         tenant: str,
@@ -2986,6 +3190,9 @@ class Calls:
         operation: str | None = None,
         due_from: str | None = None,
         due_to: str | None = None,
+        finished_from: str | None = None,
+        finished_to: str | None = None,
+        prefix: str | None = None,
     ) -> ExecutionPage:
         """Lists dead letters."""
         return self.call(
@@ -3005,6 +3212,9 @@ class Calls:
                 "operation": operation,
                 "due_from": due_from,
                 "due_to": due_to,
+                "finished_from": finished_from,
+                "finished_to": finished_to,
+                "prefix": prefix,
             },
         )
 
@@ -3057,6 +3267,9 @@ class Calls:
         operation: str | None = None,
         due_from: str | None = None,
         due_to: str | None = None,
+        finished_from: str | None = None,
+        finished_to: str | None = None,
+        prefix: str | None = None,
         state: str | None = None,
     ) -> ExecutionPage:
         """Lists executions."""
@@ -3077,6 +3290,9 @@ class Calls:
                 "operation": operation,
                 "due_from": due_from,
                 "due_to": due_to,
+                "finished_from": finished_from,
+                "finished_to": finished_to,
+                "prefix": prefix,
                 "state": state,
             },
         )
@@ -3669,21 +3885,39 @@ class Calls:
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
         )
 
-    def create_token(self, body: CreateToken, *, reason: str | None = None) -> NewToken:
+    def create_token(self, body: CreateToken, *, dry_run: bool | None = None, reason: str | None = None) -> NewToken:
         """Creates a token."""
-        return self.call("POST", "/v1/tokens", body, query={"reason": reason})
+        return self.call("POST", "/v1/tokens", body, query={"dry_run": dry_run, "reason": reason})
 
-    def revoke_token(self, token: str, *, reason: str | None = None) -> None:
+    def revoke_token(self, token: str, *, dry_run: bool | None = None, reason: str | None = None) -> None:
         """Ends a token and those that it minted, at once. Everybody may end their own, and what they minted."""
-        return self.call("DELETE", f"/v1/tokens/{_part(token)}", query={"reason": reason})
+        return self.call("DELETE", f"/v1/tokens/{_part(token)}", query={"dry_run": dry_run, "reason": reason})
 
-    def rotate_token(self, token: str, body: RotateToken | None = None, *, reason: str | None = None) -> NewToken:
+    def rotate_token(
+        self,
+        token: str,
+        body: RotateToken | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> NewToken:
         """Gives a token another secret; the former one holds for a while."""
-        return self.call("POST", f"/v1/tokens/{_part(token)}:rotate", body, query={"reason": reason})
+        return self.call(
+            "POST",
+            f"/v1/tokens/{_part(token)}:rotate",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+        )
 
-    def mint_token(self, body: CreateToken | None = None, *, reason: str | None = None) -> NewToken:
+    def mint_token(
+        self,
+        body: CreateToken | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> NewToken:
         """Makes a token of the caller's own, which may no more than they may and ends with theirs."""
-        return self.call("POST", "/v1/tokens:mint", body, query={"reason": reason})
+        return self.call("POST", "/v1/tokens:mint", body, query={"dry_run": dry_run, "reason": reason})
 
     def get_own_token(
         self,
@@ -3712,10 +3946,10 @@ class Calls:
         """Lists the workers seen since the leader took office, by id."""
         return self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor})
 
-    def sign_off_worker(self, worker: str) -> SignedOff:
+    def sign_off_worker(self, worker: str, *, dry_run: bool | None = None) -> SignedOff:
         """Ends a worker's polls and gives its leases back; no attempt is spent."""
-        return self.call("DELETE", f"/v1/workers/{_part(worker)}")
+        return self.call("DELETE", f"/v1/workers/{_part(worker)}", query={"dry_run": dry_run})
 
-    def drain_worker(self, worker: str) -> Worker:
+    def drain_worker(self, worker: str, *, dry_run: bool | None = None) -> Worker:
         """Tells a worker to claim no more."""
-        return self.call("POST", f"/v1/workers/{_part(worker)}:drain")
+        return self.call("POST", f"/v1/workers/{_part(worker)}:drain", query={"dry_run": dry_run})

@@ -1,9 +1,15 @@
 //! The two lists behind one: open executions, then final ones, each newest id first.
 
+use super::group_of;
+use crate::convert::operation::operation_of;
+use crate::cursor::ListQuery;
+use crate::handlers::{label_of, range_filter};
 use crate::problem::Error;
 use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_model::execution::ExecutionState;
+use punctual_model::operation::Selection;
 use punctual_state::reader::Found;
-use punctual_state::reader::lists::{Listing, PageOf, Selector, Size};
+use punctual_state::reader::lists::{Listing, PageOf, Search, Selector, Size};
 
 /// First byte of a position among open executions.
 const OPEN: u8 = b'o';
@@ -16,6 +22,7 @@ pub(super) struct Source<'a> {
     pub(super) tenant: TenantNo,
     pub(super) schedule: Option<&'a ScheduleId>,
     pub(super) selector: &'a Selector,
+    pub(super) search: &'a Search,
 }
 
 impl Source<'_> {
@@ -25,7 +32,7 @@ impl Source<'_> {
             Some((part, place)) => (*part, (!place.is_empty()).then_some(place)),
         };
         let mut shown = PageOf::empty();
-        if part == OPEN && self.selector.looks_at(false) {
+        if part == OPEN && self.selector.looks_at(false) && self.search.takes_open() {
             shown = self.open(place, size)?;
             if let Some(next) = shown.next {
                 shown.next = Some(tagged(OPEN, &next));
@@ -48,7 +55,7 @@ impl Source<'_> {
     }
 
     fn open(&self, before: Option<&[u8]>, size: Size) -> Result<PageOf<Found>, Error> {
-        let keep = |found: &Found| self.selector.takes(found);
+        let keep = |found: &Found| self.selector.takes(found) && self.search.takes(found);
         Ok(match self.schedule {
             Some(schedule) => {
                 self.listing
@@ -56,12 +63,12 @@ impl Source<'_> {
             }
             None => self
                 .listing
-                .open_executions(self.tenant, before, size, keep)?,
+                .search_open(self.tenant, self.search, before, size, keep)?,
         })
     }
 
     fn ended(&self, before: Option<&[u8]>, size: Size) -> Result<PageOf<Found>, Error> {
-        let keep = |found: &Found| self.selector.takes(found);
+        let keep = |found: &Found| self.selector.takes(found) && self.search.takes(found);
         Ok(match self.schedule {
             Some(schedule) => {
                 self.listing
@@ -69,7 +76,7 @@ impl Source<'_> {
             }
             None => self
                 .listing
-                .final_executions(self.tenant, before, size, keep)?,
+                .search_final(self.tenant, self.search, before, size, keep)?,
         })
     }
 }
@@ -78,4 +85,48 @@ fn tagged(part: u8, place: &[u8]) -> Vec<u8> {
     let mut position = vec![part];
     position.extend_from_slice(place);
     position
+}
+
+/// What a list asks for.
+pub(super) fn filters(
+    query: &ListQuery,
+    states: Option<Vec<ExecutionState>>,
+) -> Result<(Selection, Search), Error> {
+    let (due_from, due_to) = range_filter(query, "due_from", "due_to")?;
+    let (finished_from, finished_to) = range_filter(query, "finished_from", "finished_to")?;
+    let schedule = match query.filter("schedule") {
+        None => None,
+        Some(text) => Some(
+            ScheduleId::new(text)
+                .map_err(|why| Error::parameter("query:schedule", format!("the name {why}")))?,
+        ),
+    };
+    let selection = Selection {
+        states: states.unwrap_or_default(),
+        schedule,
+        queue: query.filter("queue").map(str::to_owned),
+        kind: query.filter("kind").map(str::to_owned),
+        label: query.filter("label").map(label_of),
+        group: parsed(query, "group", group_of)?,
+        due_from,
+        due_to,
+        operation: parsed(query, "operation", operation_of)?,
+    };
+    let search = Search {
+        prefix: query.filter("prefix").unwrap_or_default().to_owned(),
+        finished_from,
+        finished_to,
+        group: selection.group,
+    };
+    Ok((selection, search))
+}
+
+/// Reads a filter that is a name of ours.
+fn parsed<T>(
+    query: &ListQuery,
+    name: &str,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, Error> {
+    let read = |text| read(text).map_err(|why| Error::parameter(format!("query:{name}"), why));
+    query.filter(name).map(read).transpose()
 }

@@ -6,14 +6,14 @@
 //! 2. Looking for the first record of one owner in one bucket counts as a row examined, so that a page costs no more
 //!    with ten thousand tenants; such a page may be short.
 
-use super::{Bucket, Listing, PageOf, Size};
-use crate::history::{KEEP_DEAD, kept_buckets};
+use super::{Bucket, EXAMINED_MAX, Listing, PageOf, Size};
+use crate::audit::{self, Checked};
+use crate::history::kept_buckets;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
-use punctual_model::history::AuditRecord;
-use punctual_model::retention::RetentionClass;
-use punctual_store::{keys, value};
+use punctual_model::history::{AuditRecord, DeletedTenant};
+use punctual_store::{Direction, Family, keys, value};
 
 /// Bytes of a bucket's number at the head of a position.
 const BUCKET_LEN: usize = 4;
@@ -38,6 +38,45 @@ pub struct Audited {
 }
 
 impl Listing {
+    /// A page of the chain, checked: see [`audit::check`].
+    #[must_use]
+    pub fn audit_chain(&self, position: Option<&[u8]>, size: Size) -> Option<PageOf<Checked>> {
+        audit::check(
+            self.view.as_ref(),
+            (&self.cluster, self.token),
+            position,
+            size,
+        )
+    }
+
+    /// Deleted tenants that may still have audit records: about the latest [`EXAMINED_MAX`].
+    ///
+    /// # Errors
+    /// Any [`Fault`] of reading or decoding.
+    pub fn deleted_tenants(&self) -> Result<Vec<DeletedTenant>, Fault> {
+        let mut found = Vec::new();
+        for bucket in kept_buckets(&self.cluster, audit::class(), self.now) {
+            let prefix = keys::deleted_tenants(audit::class(), bucket);
+            let (all, want) = (
+                (None, Direction::Backward),
+                EXAMINED_MAX.saturating_sub(found.len()),
+            );
+            for (_, row) in self
+                .chunk(
+                    Family::History,
+                    &prefix,
+                    all,
+                    want,
+                    value::decode::<DeletedTenant>,
+                )?
+                .0
+            {
+                found.push(row?);
+            }
+        }
+        Ok(found)
+    }
+
     /// Audit records in `range` that `keep` wants, from `position` (of an earlier page) on.
     ///
     /// # Errors
@@ -49,7 +88,7 @@ impl Listing {
         size: Size,
         mut keep: impl FnMut(&AuditRecord) -> bool,
     ) -> Result<PageOf<Audited>, Fault> {
-        let class = RetentionClass::for_span(KEEP_DEAD);
+        let class = audit::class();
         let (first, mut before) = match position.and_then(|p| p.split_first_chunk::<BUCKET_LEN>()) {
             Some((bucket, before)) => (u32::from_be_bytes(*bucket), before),
             None => (u32::MAX, Default::default()),

@@ -84,7 +84,7 @@ impl Listing {
 
 /// One bucket of history in a merge.
 pub(super) struct Bucket {
-    place: Place,
+    pub place: Place,
     pub prefix: Vec<u8>,
     /// End of the key, and the value if it is short.
     pub rows: VecDeque<(Vec<u8>, Option<Vec<u8>>)>,

@@ -10,7 +10,7 @@ use punctual_model::execution::{Execution, StoredPayload};
 use crate::reader::Found;
 
 /// Most rows that one page examines.
-pub const EXAMINED_MAX: usize = 10_000;
+pub const EXAMINED_MAX: usize = limits::PAGE_ROWS.longest();
 
 /// A page with the place where the next one begins.
 #[derive(Clone, Debug)]

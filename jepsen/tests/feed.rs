@@ -1,0 +1,190 @@
+//! The change feed over real connections and elections; lists with many rows behind them.
+
+#![allow(
+    clippy::expect_used,
+    clippy::print_stderr,
+    reason = "tests fail by panicking and print figures"
+)]
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use jepsen::bench::load::submit_batches;
+use jepsen::bench::workloads::put_schedules;
+use jepsen::cluster::{Cluster, TOKEN};
+use jepsen::http::Api;
+use jepsen::observe::{EXECUTIONS, SCHEDULES};
+use jepsen::wait::{WIDE, until};
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+const BATCHES: usize = 30;
+const ITEMS: usize = 10;
+
+async fn enable(api: &Api) {
+    let put = async || api.put("/v1/feed", &json!({})).await.ok()?.success().ok();
+    until("the feed is on", WIDE, put).await.expect("in time");
+}
+
+/// One life of a consumer: it takes up to `most` events from a stream, and forgets whatever else has arrived.
+async fn consume(
+    client: &reqwest::Client,
+    url: &str,
+    most: usize,
+    seen: &mut Vec<Value>,
+) -> Option<()> {
+    let last = seen.last().and_then(|event| event["event_id"].as_str());
+    let request = client
+        .get(format!("{url}/v1/events?action=execution"))
+        .bearer_auth(TOKEN);
+    let mut answer = request
+        .header("last-event-id", last.unwrap_or("oldest"))
+        .send()
+        .await
+        .ok()?;
+    assert!(
+        matches!(answer.status().as_u16(), 200 | 401 | 503),
+        "{answer:?}"
+    );
+    let (mut text, end) = (String::new(), (seen.len() + most).min(BATCHES * ITEMS));
+    while seen.len() < end {
+        let Some((message, rest)) = text.split_once("\n\n") else {
+            text += &String::from_utf8_lossy(&answer.chunk().await.ok()??);
+            continue;
+        };
+        if let Some((_, data)) = message.strip_prefix("id: ")?.split_once("\ndata: ") {
+            seen.push(serde_json::from_str(data).expect("an event"));
+        }
+        text = rest.to_owned();
+    }
+    Some(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() {
+    let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
+    let api = cluster.api().expect("a client");
+    enable(&api).await;
+    let urls = [0, 1, 2].map(|node| cluster.url(node));
+    let writing = async {
+        for batch in 0..BATCHES {
+            if batch % 10 == 5 {
+                let leader = cluster.leader(WIDE).await.expect("a leader");
+                cluster.kill(leader);
+                cluster.spawn(leader).expect("it starts again");
+            }
+            let item = |n| json!({"execution_id": format!("{batch:02}-{n}"), "kind": "k"});
+            let body = json!({"items": (0..ITEMS).map(item).collect::<Vec<_>>()});
+            let path = format!("{EXECUTIONS}:batch");
+            let submit = async || {
+                let answer = api
+                    .retry(Method::POST, &path, Some(&body), WIDE)
+                    .await
+                    .ok()?;
+                jepsen::bench::load::check_batch(&answer.body, ITEMS).ok()
+            };
+            until("a batch is taken", WIDE, submit)
+                .await
+                .expect("in time");
+            sleep(Duration::from_millis(30)).await;
+        }
+    };
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .build()
+        .expect("a client");
+    let (mut seen, mut lives) = (Vec::new(), 0);
+    let reading = async {
+        while seen.len() < BATCHES * ITEMS {
+            lives += 1;
+            consume(&client, &urls[lives % 3], 1 + lives * 7 % 13, &mut seen).await;
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::join!(writing, timeout(4 * WIDE, reading))
+        .1
+        .expect("all events");
+    let ids: Vec<_> = seen
+        .iter()
+        .filter_map(|event| event["id"].as_str())
+        .collect();
+    assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), BATCHES * ITEMS);
+    assert!(ids.is_sorted_by_key(|id| id.get(..2)), "{ids:?}");
+    for node in 0..3 {
+        let path = "/v1/events:poll?after=oldest&action=execution&page_size=1000";
+        let read = async || {
+            api.at(node, Method::GET, path, None)
+                .await
+                .ok()?
+                .success()
+                .ok()
+        };
+        let (page, _) = until("the node's feed", WIDE, read).await.expect("in time");
+        assert_eq!(page["events"], json!(seen), "node {node}");
+    }
+    eprintln!(
+        "{} events in {lives} lives, over 3 killed leaders",
+        seen.len()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "loads a million schedules and executions (or ROWS); part of scripts/acceptance"]
+async fn every_list_answers_in_bounded_time_with_a_million_rows() {
+    let rows = std::env::var_os("ROWS")
+        .and_then(|text| text.to_str()?.parse().ok())
+        .unwrap_or(1_000_000);
+    let cluster = Cluster::start(1, "").await.expect("a node that starts");
+    let api = cluster.api().expect("a client");
+    enable(&api).await;
+    // Each leaves an audit record.
+    put_schedules(&api, "s", rows, |_| json!({"every": "1000h"}))
+        .await
+        .expect("schedules");
+    submit_batches(&api, "q", rows, |_| None)
+        .await
+        .expect("executions");
+    // Each replaces the one before it, which becomes history.
+    let item = json!({"kind": "k", "unique": {"key": "k", "on_conflict": "replace"}});
+    let (batch, body) = (
+        format!("{EXECUTIONS}:batch"),
+        json!({"items": vec![item; 1_000]}),
+    );
+    for _ in 0..rows / 1_000 {
+        assert!(api.post(&batch, &body).await.expect("an answer").ok());
+    }
+    let get = async |path: &str| {
+        api.get(path)
+            .await
+            .expect("an answer")
+            .success()
+            .expect(path)
+    };
+    let schedule = get(SCHEDULES).await["items"][0]["schedule_id"].take();
+    let document = get("/openapi.json").await;
+    for (path, item) in document["paths"].as_object().expect("paths") {
+        let has = |name: &str| {
+            item["get"]["parameters"]
+                .as_array()
+                .is_some_and(|all| all.iter().any(|p| p["name"] == name))
+        };
+        let path = path
+            .replace("{tenant}", "default")
+            .replace("{schedule}", schedule.as_str().expect("a name"));
+        if !has("page_size") || path.contains('{') {
+            continue;
+        }
+        // The worst filter is one that finds nothing.
+        let query = [("kind", "none"), ("id", "none"), ("after", "oldest")]
+            .into_iter()
+            .filter(|(name, _)| has(name));
+        let query: String = query
+            .map(|(name, value)| format!("&{name}={value}"))
+            .collect();
+        let began = Instant::now();
+        get(&format!("{path}?page_size=1000{query}")).await;
+        eprintln!("{:>6} ms  {path}", began.elapsed().as_millis());
+        assert!(began.elapsed() < Duration::from_secs(2), "{path}");
+    }
+}

@@ -1,0 +1,222 @@
+//! `punctual audit verify` and `export`.
+//!
+//! Invariant: every hash is computed again here, so a node and a file are judged alike and neither is believed.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde::Serialize;
+
+use crate::cli::args::Connection;
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use punctual_client::Client;
+use punctual_model::history::{Actor, AuditRecord, ChainPoint};
+use punctual_state::audit::{follow, hex};
+use punctual_state::verify::PROBLEMS_MAX;
+use punctual_wire::{AuditLink, LinkedRecord};
+
+/// What `audit verify` is given.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Verify {
+    /// Check this output of `audit export`; no server is asked.
+    #[arg(long, short, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// A head that an earlier run printed: the chain must still hold it.
+    #[arg(long, value_name = "HASH")]
+    expect: Option<String>,
+}
+
+/// What one copy of the log came to.
+#[derive(Default, Serialize)]
+struct Report {
+    source: String,
+    links: u64,
+    records: usize,
+    /// Records that are older than the chain.
+    unchained: usize,
+    head: Option<String>,
+    /// The first [`PROBLEMS_MAX`].
+    problems: Vec<String>,
+    /// Not met yet.
+    #[serde(skip)]
+    expected: Option<String>,
+    /// Log index from which on every record is in a link, and the latest of one that is not.
+    #[serde(skip)]
+    chained_from: Option<u64>,
+    #[serde(skip)]
+    last_unchained: Option<u64>,
+}
+
+impl Report {
+    fn problem(&mut self, what: String) {
+        if self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(what);
+        }
+    }
+
+    fn take(&mut self, item: &AuditLink) {
+        let mut problem = item.problem.clone();
+        self.records += item.records.len();
+        if let Some(number) = item.link {
+            if self.head.is_some() && self.head != item.previous {
+                problem.get_or_insert(format!("link {number} does not follow the one before it"));
+            } else if item.hash.is_none() || hash_of(item) != item.hash {
+                problem.get_or_insert(format!("link {number} does not match its hash"));
+            }
+            self.links += 1;
+            self.head.clone_from(&item.hash);
+            self.chained_from
+                .get_or_insert(if number == 1 { item.log_index } else { 0 });
+            if self.expected == item.hash || self.expected == item.previous {
+                self.expected = None;
+            }
+        } else if problem.is_none() {
+            self.unchained += item.records.len();
+            self.last_unchained = self.last_unchained.max(Some(item.log_index));
+        }
+        if let Some(what) = problem {
+            let about = item
+                .records
+                .first()
+                .map(|r| format!(" ({} {}, {})", r.action, r.target, r.at));
+            self.problem(format!(
+                "log index {}{}: {what}",
+                item.log_index,
+                about.unwrap_or_default()
+            ));
+        }
+    }
+
+    fn read(&mut self, path: &Path) -> std::io::Result<()> {
+        for (line, number) in BufReader::new(File::open(path)?).split(b'\n').zip(1_u64..) {
+            match serde_json::from_slice(&line?) {
+                Ok(item) => self.take(&item),
+                Err(_) => self.problem(format!("line {number} is no link of an export")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints it; whether the copy is intact.
+    fn finish(mut self, output: &Output) -> bool {
+        if let Some((index, _)) = self
+            .last_unchained
+            .zip(self.chained_from)
+            .filter(|(last, from)| last >= from)
+        {
+            self.problem(format!("log index {index}: a record is in no link"));
+        }
+        if let Some(hash) = self.expected.take() {
+            self.problem(format!(
+                "no link has the hash {hash}: the chain was rewritten, cut, or pruned since"
+            ));
+        }
+        let is_intact = self.problems.is_empty();
+        if output.is_json() {
+            output.json(&self);
+            return is_intact;
+        }
+        let verdict = if is_intact { "intact" } else { "BROKEN" };
+        let head = self.head.as_deref().unwrap_or("none");
+        output.line(&format!(
+            "{}: {verdict}; {} records, {} links, head {head}",
+            self.source, self.records, self.links
+        ));
+        if self.unchained > 0 {
+            output.line(&format!(
+                "  {} records are older than the chain, and not protected",
+                self.unchained
+            ));
+        }
+        for problem in &self.problems {
+            output.line(&format!("  {problem}"));
+        }
+        is_intact
+    }
+}
+
+fn hash_of(item: &AuditLink) -> Option<String> {
+    let mut before = ChainPoint {
+        number: item.link?.checked_sub(1)?,
+        ..ChainPoint::default()
+    };
+    for (place, byte) in before.hash.iter_mut().enumerate() {
+        let digits = item.previous.as_ref()?.get(2 * place..2 * place + 2)?;
+        *byte = u8::from_str_radix(digits, 16).ok()?;
+    }
+    let record = |said: LinkedRecord| AuditRecord {
+        at: said.at.0,
+        actor: Actor::Named(said.actor),
+        reason: said.reason,
+        request_id: said.request_id,
+        action: said.action,
+        target: said.target,
+    };
+    let records: Vec<_> = item.records.iter().cloned().map(record).collect();
+    Some(hex(&follow(before, item.log_index, &records).hash))
+}
+
+async fn walk(client: &Client, mut take: impl FnMut(&AuditLink)) -> Result<(), Failure> {
+    let mut cursor = None::<String>;
+    loop {
+        let page = client
+            .list_audit_chain(Some(1_000), cursor.as_deref())
+            .await?
+            .value;
+        page.items.iter().for_each(&mut take);
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+pub(super) async fn verify(
+    verify: &Verify,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let report = |source| Report {
+        source,
+        expected: verify.expect.clone(),
+        ..Report::default()
+    };
+    let mut is_intact = true;
+    if let Some(path) = &verify.file {
+        let mut report = report(path.display().to_string());
+        let unreadable = |why| Failure::usage(format!("{} cannot be read: {why}", path.display()));
+        report.read(path).map_err(unreadable)?;
+        is_intact = report.finish(output);
+    } else {
+        for server in connection.server.split(',').map(str::trim) {
+            let node = Connection {
+                server: server.to_owned(),
+                ..connection.clone()
+            };
+            let mut report = report(server.to_owned());
+            walk(&node.client()?, |item| report.take(item)).await?;
+            is_intact &= report.finish(output);
+        }
+    }
+    Ok(if is_intact { Code::Ok } else { Code::Failed })
+}
+
+pub(super) async fn export(client: &Client, output: &Output) -> Result<Code, Failure> {
+    let mut is_broken = false;
+    let print = |item: &AuditLink| {
+        is_broken |= item.problem.is_some();
+        output.json(item);
+    };
+    walk(client, print).await?;
+    match (is_broken, output.is_closed()) {
+        (true, _) => Err(Failure::other(
+            "the chain is broken; see `punctual audit verify`",
+        )),
+        (_, true) => Err(Failure::other("the export could not be written in full")),
+        _ => Ok(Code::Ok),
+    }
+}

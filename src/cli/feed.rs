@@ -1,0 +1,113 @@
+//! `punctual feed …`
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use super::exit::Code;
+use super::failure::Failure;
+use super::output::Output;
+use punctual_client::{Client, EventFilter};
+use punctual_wire::{Feed, FeedEvent, Span};
+
+/// How long one poll waits.
+const POLL: Duration = Duration::from_secs(20);
+
+/// Verbs of `feed`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Record events from now on, or change how long they are kept.
+    Enable {
+        /// How long events are kept; a day by default.
+        #[arg(long, value_name = "DURATION")]
+        retention: Option<Span>,
+    },
+    /// Record no more. Consumers must begin anew afterwards.
+    Disable,
+    /// Show whether it is on.
+    Status,
+    /// Print events, oldest first, one per line.
+    Read(Read),
+}
+
+/// What `feed read` is given.
+#[derive(Debug, Args)]
+pub(super) struct Read {
+    /// Where to begin: behind an event's id or a log index; oldest; now.
+    #[arg(long, value_name = "POSITION", default_value = "oldest")]
+    after: String,
+    /// Wait for more, until Ctrl-C.
+    #[arg(long, short)]
+    follow: bool,
+    /// Only of this tenant (--tenant does not count here).
+    #[arg(long, value_name = "NAME")]
+    of_tenant: Option<String>,
+    /// Only this action (execution.succeeded) or kind of object (schedule); several with commas.
+    #[arg(long)]
+    action: Option<String>,
+    /// Only work of this queue.
+    #[arg(long)]
+    queue: Option<String>,
+    /// Only work of this kind.
+    #[arg(long)]
+    kind: Option<String>,
+}
+
+pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let feed = |enabled, retention| Feed {
+        enabled: Some(enabled),
+        retention,
+    };
+    let answer = match verb {
+        Verb::Enable { retention } => client.put_feed(&feed(true, retention)).await?,
+        Verb::Disable => client.put_feed(&feed(false, None)).await?,
+        Verb::Status => client.get_feed().await?,
+        Verb::Read(read) => return self::read(read, client, output).await,
+    };
+    output.answer(&answer, |feed| match feed.retention {
+        Some(span) => output.line(&format!("the feed is on; events are kept for {span}")),
+        None => output.line("the feed is off"),
+    });
+    Ok(Code::Ok)
+}
+
+async fn read(read: Read, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let filter = EventFilter {
+        tenant: read.of_tenant,
+        action: read.action,
+        queue: read.queue,
+        kind: read.kind,
+    };
+    // The first call does not wait: a repeat of `now` would mean a later position.
+    let (mut after, mut wait) = (read.after, Duration::ZERO);
+    loop {
+        let page = client.poll_events(&filter, &after, wait).await?.value;
+        for event in &page.events {
+            match output.is_json() {
+                true => output.json(event),
+                false => output.line(line(event).trim_end()),
+            }
+        }
+        if output.is_closed() || !(page.more || read.follow) {
+            return Ok(Code::Ok);
+        }
+        after = page.next;
+        wait = if page.more { Duration::ZERO } else { POLL };
+    }
+}
+
+fn line(event: &FeedEvent) -> String {
+    let FeedEvent {
+        event_id,
+        at,
+        action,
+        id,
+        ..
+    } = event;
+    let tenant = event.tenant.as_deref().unwrap_or("-");
+    let why = event.cause.as_deref().or(event.reason.as_deref());
+    format!(
+        "{event_id}  {at}  {action}  {tenant}  {id}  {}",
+        why.unwrap_or_default()
+    )
+}

@@ -1,0 +1,121 @@
+//! Writing the audit log, and the hash chain over it.
+//!
+//! Purpose: a record for each change by a person, and one link for all records of an entry. Callers: the commands; `api` and
+//! [`crate::verify`] check it through [`check`], `cli` checks an export with [`follow`].
+//! Invariants:
+//! 1. From feature level 2 on every record is in a link.
+//! 2. Each bucket with links has an anchor, the chain as it was before them: pruning removes whole buckets, so what is left
+//!    begins at an anchor and ends at the head.
+//! 3. The hash is over what a record says, not over its stored bytes, so an export can be checked without this program.
+
+mod check;
+
+pub use check::{Checked, check};
+
+use sha2::{Digest, Sha256};
+
+use crate::context::Context;
+use crate::history::{first_row, watermark};
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::time::Millis;
+use punctual_base::{limits, width};
+use punctual_model::history::{AuditLink, AuditRecord, ChainPoint};
+use punctual_model::retention::RetentionClass;
+use punctual_store::{Family, KeyRange, keys};
+
+/// Where audit records are kept.
+pub(crate) fn class() -> RetentionClass {
+    RetentionClass::for_span(Millis(limits::AUDIT_RETENTION_MS.max))
+}
+
+/// The chain after one more link: the `records` of the entry `token`. `docs/history.md` promises these bytes.
+#[must_use]
+pub fn follow(before: ChainPoint, token: u64, records: &[AuditRecord]) -> ChainPoint {
+    let number = before.number.saturating_add(1);
+    let mut hash = Sha256::new();
+    hash.update(before.hash);
+    hash.update(number.to_be_bytes());
+    hash.update(token.to_be_bytes());
+    for record in records {
+        hash.update(record.at.millis().to_be_bytes());
+        for text in [
+            Some(record.actor.as_str()),
+            Some(record.action.as_str()),
+            Some(record.target.as_str()),
+            record.reason.as_deref(),
+            record.request_id.as_deref(),
+        ] {
+            let len = text.map_or(u64::MAX, |text| width::to_u64(text.len()));
+            hash.update(len.to_be_bytes());
+            hash.update(text.unwrap_or_default().as_bytes());
+        }
+    }
+    ChainPoint {
+        number,
+        hash: hash.finalize().into(),
+    }
+}
+
+/// A hash as people see it.
+#[must_use]
+pub fn hex(hash: &[u8; 32]) -> String {
+    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Context<'_> {
+    /// Records that the present caller changed something: one row of the audit class, and an event. `tenant` is 0 for what belongs
+    /// to no tenant; `action` is verb and noun (`schedule.pause`), `target` the object's name.
+    ///
+    /// # Errors
+    /// [`Fault::Invariant`] for a value over the bound.
+    pub fn audit(&mut self, tenant: TenantNo, action: &str, target: String) -> Result<(), Fault> {
+        let slot = self.next_slot();
+        let key = keys::audit(class(), class().bucket(self.now), tenant, self.token, slot);
+        let record = self.audit_record(action.to_owned(), target);
+        self.put(Family::History, key, &record)?;
+        self.feed_audited(&record);
+        self.audited.push(((tenant, slot), record));
+        Ok(())
+    }
+
+    pub(crate) fn audit_record(&self, action: String, target: String) -> AuditRecord {
+        AuditRecord {
+            at: self.now,
+            actor: self.caller.actor.clone(),
+            reason: self.caller.reason.clone(),
+            request_id: self.caller.request_id.clone(),
+            action,
+            target,
+        }
+    }
+}
+
+/// Ties the records of the entry to the chain.
+pub(crate) fn write_link(context: &mut Context<'_>) -> Result<(), Fault> {
+    if context.audited.is_empty() || context.state.cluster.level() < 2 {
+        return Ok(());
+    }
+    let (records, said): (Vec<_>, Vec<_>) =
+        std::mem::take(&mut context.audited).into_iter().unzip();
+    let head: ChainPoint = context
+        .get(Family::Meta, keys::CHAIN_HEAD)?
+        .unwrap_or_default();
+    let bucket = class().bucket(context.now);
+    let anchor = keys::chain_anchor(bucket);
+    if !context.txn.contains(Family::Meta, &anchor)? {
+        context.put(Family::Meta, anchor, &head)?;
+        let kept = watermark(&context.state.cluster, class());
+        let pruned = KeyRange::new(keys::chain_anchor(0), keys::chain_anchor(kept));
+        while let Some((key, _)) = first_row(&context.txn, Family::Meta, &pruned)? {
+            context.delete(Family::Meta, key);
+        }
+    }
+    let point = follow(head, context.token, &said);
+    context.put(Family::Meta, keys::CHAIN_HEAD.to_vec(), &point)?;
+    let key = keys::chain_link(class(), bucket, context.token);
+    context.put(Family::History, key, &AuditLink { point, records })
+}
+
+#[cfg(test)]
+mod tests;

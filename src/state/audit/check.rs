@@ -1,0 +1,244 @@
+//! Checking the stored audit log against its chain, page by page.
+//!
+//! Purpose: one walk over the audit class in the order of its keys, which leaps over other rows. A link must have its records,
+//! follow the one before it, and the last must be the head; a record must be in its link. Callers: `api`, [`crate::verify`].
+//! Invariants: damage is told as a finding, never as an error; what is written after the first page is left out.
+
+use serde::{Deserialize, Serialize};
+
+use super::{class, follow};
+use crate::history::{first_row, kept_range, past_its_tag, watermark};
+use crate::reader::lists::{PageOf, Size};
+use punctual_base::fault::Fault;
+use punctual_base::record::{self, Format};
+use punctual_model::cluster::ClusterState;
+use punctual_model::history::{AuditLink, AuditRecord, ChainPoint};
+use punctual_store::keys::{self, HistoryKey};
+use punctual_store::value::{self, Stored};
+use punctual_store::{Family, KeyRange, View};
+
+/// A link with its records, a record that is in no link, or only a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checked {
+    /// Of the entry.
+    pub token: u64,
+    /// The chain before and after the link.
+    pub link: Option<(ChainPoint, ChainPoint)>,
+    pub records: Vec<AuditRecord>,
+    pub problem: Option<String>,
+}
+
+/// How far a walk has come; travels in cursors.
+#[derive(Default, Serialize, Deserialize)]
+struct Progress {
+    key: Vec<u8>,
+    /// The latest link seen, and its bucket.
+    last: (ChainPoint, u32),
+    head: ChainPoint,
+    /// The last entry that is looked at.
+    until: u64,
+    /// Records of earlier entries were written before there was a chain.
+    chained_from: u64,
+}
+
+struct Walk<'a> {
+    view: &'a dyn View,
+    /// Its last entry.
+    token: u64,
+    at: Progress,
+    /// The link that was read last for a record, by its key: the next record is often in it too.
+    link: (Vec<u8>, Option<AuditLink>),
+    examined: usize,
+    bytes: usize,
+}
+
+/// The next page of the audit log of `view`, whose last entry is `token`. `None`: `position` is none of ours, or what it leads to
+/// was pruned meanwhile. Blocks on the disk.
+#[must_use]
+pub fn check(
+    view: &dyn View,
+    (cluster, token): (&ClusterState, u64),
+    position: Option<&[u8]>,
+    size: Size,
+) -> Option<PageOf<Checked>> {
+    let range = kept_range(cluster, class());
+    let at = match position {
+        Some(bytes) => record::decode(Format::Counted, bytes).ok()?,
+        None => Progress {
+            key: range.from.clone(),
+            until: token,
+            ..Progress::default()
+        },
+    };
+    if at.key < range.from {
+        return None;
+    }
+    let mut walk = Walk {
+        view,
+        token,
+        at,
+        link: (Vec::new(), None),
+        examined: 0,
+        bytes: 0,
+    };
+    let mut page = PageOf::empty();
+    let begun = match position {
+        Some(_) => Ok(()),
+        None => walk.begin(watermark(cluster, class())),
+    };
+    if let Err(fault) = begun.and_then(|()| walk.fill(range, size, &mut page)) {
+        let what = format!("cannot go on after link {}: {fault}", walk.at.last.0.number);
+        page.items.push(finding(walk.at.until, what));
+    }
+    Some(page)
+}
+
+fn finding(token: u64, what: String) -> Checked {
+    Checked {
+        token,
+        problem: Some(what),
+        ..Checked::default()
+    }
+}
+
+/// Other bytes that say the same are a change too.
+fn exact<T: Stored>(bytes: &[u8]) -> Option<T> {
+    let row = value::decode(bytes).ok()?;
+    (value::encode(&row).ok()? == bytes).then_some(row)
+}
+
+impl Walk<'_> {
+    fn begin(&mut self, kept: u32) -> Result<(), Fault> {
+        if let Some(bytes) = self.view.get(Family::Meta, keys::CHAIN_HEAD)? {
+            self.at.head = exact(&bytes).ok_or_else(|| Fault::corrupt("the head of the chain"))?;
+        }
+        let anchors = KeyRange::new(keys::chain_anchor(kept), keys::chain_anchor(u32::MAX));
+        let (first, bucket) = match first_row(self.view, Family::Meta, &anchors)? {
+            Some((key, bytes)) => (
+                exact(&bytes).ok_or_else(|| Fault::corrupt("the first anchor of the chain"))?,
+                key.last_chunk().copied().map_or(0, u32::from_be_bytes),
+            ),
+            None => (self.at.head, kept),
+        };
+        self.at.last = (first, 0);
+        if first.number == 0 {
+            let [from, to] = [0, u64::MAX].map(|token| keys::chain_link(class(), bucket, token));
+            let link = first_row(self.view, Family::History, &KeyRange::new(from, to))?;
+            let token = link.and_then(|(key, _)| HistoryKey::read(&key).map(|key| key.token()));
+            self.at.chained_from = token.unwrap_or(u64::MAX);
+        }
+        Ok(())
+    }
+
+    fn fill(
+        &mut self,
+        mut range: KeyRange,
+        size: Size,
+        page: &mut PageOf<Checked>,
+    ) -> Result<(), Fault> {
+        while page.items.len() < size.items
+            && self.examined < size.examined
+            && self.bytes < size.bytes
+        {
+            range.from.clone_from(&self.at.key);
+            let Some((key, bytes)) = first_row(self.view, Family::History, &range)? else {
+                let (last, head) = (self.at.last.0, self.at.head);
+                if last != head {
+                    let what = format!(
+                        "the head of the chain (link {}) is not the last link found ({})",
+                        head.number, last.number
+                    );
+                    page.items.push(finding(self.at.until, what));
+                }
+                return Ok(());
+            };
+            self.examined += 1;
+            self.at.key = [key.as_slice(), &[0]].concat();
+            let is_new = |token| self.at.until < token && token <= self.token;
+            match HistoryKey::read(&key) {
+                Some(key)
+                    if matches!(key.tag, keys::CHAIN_LINK | keys::AUDIT) && is_new(key.token()) => {
+                }
+                Some(key) if key.tag == keys::CHAIN_LINK && key.tenant.0 == 0 => {
+                    page.items.push(self.link(key, &bytes)?)
+                }
+                Some(key) if key.tag == keys::AUDIT => page.items.extend(self.record(key, &bytes)?),
+                _ => self.at.key = past_its_tag(&key),
+            }
+        }
+        let mut next = Vec::new();
+        record::encode(&self.at, &mut next).map_err(|error| error.into_fault("a cursor"))?;
+        page.next = Some(next);
+        Ok(())
+    }
+
+    fn link(&mut self, key: HistoryKey<'_>, bytes: &[u8]) -> Result<Checked, Fault> {
+        let token = key.token();
+        let Some(link) = exact::<AuditLink>(bytes) else {
+            return Ok(finding(token, "its link cannot be read".to_owned()));
+        };
+        let (before, bucket) = std::mem::replace(&mut self.at.last, (link.point, key.bucket));
+        let mut records = Vec::new();
+        for (owner, slot) in &link.records {
+            let row = keys::audit(class(), key.bucket, *owner, token, *slot);
+            let bytes = self.view.get(Family::History, &row)?.unwrap_or_default();
+            self.examined += 1;
+            self.bytes += bytes.len();
+            records.extend(exact::<AuditRecord>(&bytes));
+        }
+        let is_anchored = bucket == key.bucket || {
+            let anchor = self
+                .view
+                .get(Family::Meta, &keys::chain_anchor(key.bucket))?;
+            anchor.and_then(|bytes| exact::<ChainPoint>(&bytes)) == Some(before)
+        };
+        let number = link.point.number;
+        let problem = if records.len() < link.records.len() {
+            Some(format!(
+                "a record of link {number} is missing or cannot be read"
+            ))
+        } else if before.number.checked_add(1) != Some(number) {
+            Some(format!("link {number} follows link {}", before.number))
+        } else if follow(before, token, &records) != link.point {
+            Some(format!("link {number} does not match its hash"))
+        } else {
+            (!is_anchored).then(|| format!("link {number} does not match its anchor"))
+        };
+        Ok(Checked {
+            token,
+            link: Some((before, link.point)),
+            records,
+            problem,
+        })
+    }
+
+    /// `None`: it is shown with its link.
+    fn record(&mut self, key: HistoryKey<'_>, bytes: &[u8]) -> Result<Option<Checked>, Fault> {
+        let token = key.token();
+        let row = keys::chain_link(class(), key.bucket, token);
+        if self.link.0 != row {
+            let link = self
+                .view
+                .get(Family::History, &row)?
+                .and_then(|bytes| exact(&bytes));
+            self.link = (row, link);
+        }
+        let is_whole = key.rest.len() == size_of::<u64>() + size_of::<u32>();
+        let has_it = |link: &AuditLink| link.records.contains(&(key.tenant, key.slot()));
+        if is_whole && self.link.1.as_ref().is_some_and(has_it) {
+            return Ok(None);
+        }
+        self.bytes += bytes.len();
+        let record = value::decode::<AuditRecord>(bytes).ok();
+        let problem = match record {
+            None => Some("a record cannot be read"),
+            Some(_) => (token >= self.at.chained_from).then_some("a record is in no link"),
+        };
+        Ok(Some(Checked {
+            token,
+            link: None,
+            records: record.into_iter().collect(),
+            problem: problem.map(str::to_owned),
+        }))
+    }
+}

@@ -1,0 +1,106 @@
+//! Filters of executions that say where to look, so that a page does not spend its rows elsewhere.
+//!
+//! Callers: `api`. There is no index: an id's beginning is a range of keys, a time of ending is some buckets, and a bucket knows
+//! its groups of dead letters.
+
+use super::page::{Filling, weighed};
+use super::{Listing, PageOf, Size};
+use crate::reader::Found;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::time::Timestamp;
+use punctual_store::{Family, keys, value};
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub struct Search {
+    /// What the id begins with. Positions of pages are the rest of an id.
+    pub prefix: String,
+    /// Ended at or after it.
+    pub finished_from: Option<Timestamp>,
+    /// Ended before it.
+    pub finished_to: Option<Timestamp>,
+    /// Only buckets that have this group of dead letters.
+    pub group: Option<u64>,
+}
+
+impl Search {
+    /// Whether it may hold open executions.
+    #[must_use]
+    pub const fn takes_open(&self) -> bool {
+        self.finished_from.is_none() && self.finished_to.is_none()
+    }
+
+    /// Whether id and time of ending fit.
+    #[must_use]
+    pub fn takes(&self, found: &Found) -> bool {
+        let in_time = match found {
+            Found::Open(..) => self.takes_open(),
+            Found::Final(done) => {
+                self.finished_from
+                    .is_none_or(|from| done.finished_at >= from)
+                    && self.finished_to.is_none_or(|to| done.finished_at < to)
+            }
+        };
+        in_time && found.execution().id.as_str().starts_with(&self.prefix)
+    }
+}
+
+impl Listing {
+    /// Open executions where `search` looks, before `before`, by id, newest first.
+    ///
+    /// # Errors
+    /// Any [`Fault`] of reading or decoding.
+    pub fn search_open(
+        &self,
+        tenant: TenantNo,
+        search: &Search,
+        before: Option<&[u8]>,
+        size: Size,
+        keep: impl FnMut(&Found) -> bool,
+    ) -> Result<PageOf<Found>, Fault> {
+        let mut page =
+            self.walk_open((tenant, &search.prefix), before, Filling::new(size), keep)?;
+        // The id that is the prefix itself comes last.
+        page.next.take_if(|rest| rest.is_empty());
+        Ok(page)
+    }
+
+    /// The same of final ones.
+    ///
+    /// # Errors
+    /// Any [`Fault`] of reading or decoding.
+    pub fn search_final(
+        &self,
+        tenant: TenantNo,
+        search: &Search,
+        before: Option<&[u8]>,
+        size: Size,
+        mut keep: impl FnMut(&Found) -> bool,
+    ) -> Result<PageOf<Found>, Fault> {
+        let mut buckets = self.buckets(|class, bucket| {
+            [
+                &keys::final_prefix(class, bucket, tenant),
+                search.prefix.as_bytes(),
+            ]
+            .concat()
+        });
+        for one in &mut buckets {
+            let (class, bucket) = one.place;
+            one.is_done = search
+                .finished_from
+                .is_some_and(|from| bucket < class.bucket(from))
+                || search
+                    .finished_to
+                    .is_some_and(|to| bucket > class.bucket(to));
+            if let Some(group) = search.group {
+                let key = keys::dead_group(class, bucket, tenant, group);
+                one.is_done |= self.view.get(Family::History, &key)?.is_none();
+            }
+        }
+        self.merged(buckets, before, size, |_, _, bytes| {
+            let found = Found::Final(Box::new(value::decode(bytes)?));
+            Ok(keep(&found).then(|| weighed(found, bytes.len(), size)))
+        })
+    }
+}

@@ -1,0 +1,192 @@
+//! What a page costs, however many rows are behind it.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::*;
+use crate::testkit::{TENANT, World, a_put, by_anyone, complete, create, minute, plan};
+use punctual_model::command::{Actor, Envelope};
+use punctual_store::{KeyRange, MemStore, StateStore, Visit, WriteBatch};
+
+const ROWS: usize = 5_000;
+const EXAMINED: usize = 200;
+
+/// Counts the rows that are read.
+struct Counting(MemStore, AtomicUsize);
+
+impl View for Counting {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.get(family, key)
+    }
+
+    fn multi_get(&self, family: Family, keys: &[&[u8]]) -> Result<Vec<Option<Vec<u8>>>, Fault> {
+        keys.iter().map(|key| self.get(family, key)).collect()
+    }
+
+    fn scan(
+        &self,
+        family: Family,
+        range: &KeyRange,
+        direction: Direction,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Fault> {
+        self.0.scan(family, range, direction, &mut |key, bytes| {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            visit(key, bytes)
+        })
+    }
+}
+
+/// A row of every kind that is listed, and each of them `ROWS` times again under longer keys.
+fn crowded() -> (Listing, Arc<Counting>, ExecutionId) {
+    let mut world = World::new();
+    let actor = Actor::Named("ada".into());
+    world.apply(vec![Envelope {
+        actor,
+        ..by_anyone(a_put("s").into(), None)
+    }]);
+    world.now = minute(1);
+    let id = world
+        .fired(
+            "s",
+            vec![create(minute(1))],
+            plan(minute(1), Some(minute(2))),
+        )
+        .remove(0);
+    let lease = world.grant("w", &id).lease;
+    world.report("w", &lease, complete());
+    world.plain();
+    let mut copies = WriteBatch::default();
+    for family in [Family::Live, Family::History] {
+        for (key, bytes) in world.rows(family, &[]) {
+            for n in 0..ROWS {
+                copies.put(
+                    family,
+                    [&key, format!("-{n:04}").as_bytes()].concat(),
+                    bytes.clone(),
+                );
+            }
+        }
+    }
+    world.store.write(copies).unwrap();
+    let token = token_of(&world.state);
+    let counting = Arc::new(Counting(world.store, AtomicUsize::new(0)));
+    let view = Arc::<Counting>::clone(&counting);
+    (
+        Listing {
+            view,
+            cluster: world.state.cluster,
+            now: world.now,
+            token,
+        },
+        counting,
+        id,
+    )
+}
+
+#[test]
+fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
+    let (all, counting, _) = crowded();
+    let size = Size {
+        examined: EXAMINED,
+        ..Size::of(ROWS)
+    };
+    let bounded = |what: &str, next: Option<Vec<u8>>| {
+        let read = counting.1.swap(0, Ordering::Relaxed);
+        assert!(
+            next.is_some() && (EXAMINED / 2..3 * EXAMINED).contains(&read),
+            "{what}: {read}"
+        );
+    };
+    let (s, gone) = (
+        ScheduleId::new("s").unwrap(),
+        ScheduleId::new("gone").unwrap(),
+    );
+    bounded(
+        "schedules",
+        all.schedules((TENANT, ""), None, size, |_, _| false)
+            .unwrap()
+            .next,
+    );
+    bounded(
+        "open",
+        all.open_executions(TENANT, None, size, |_| false)
+            .unwrap()
+            .next,
+    );
+    bounded(
+        "open of one",
+        all.open_executions_of(TENANT, &gone, None, size, |_| false)
+            .unwrap()
+            .next,
+    );
+    bounded(
+        "final",
+        all.final_executions(TENANT, None, size, |_| false)
+            .unwrap()
+            .next,
+    );
+    bounded(
+        "final of one",
+        all.final_executions_of(TENANT, &s, None, size, |_| false)
+            .unwrap()
+            .next,
+    );
+    bounded(
+        "ledger",
+        all.ledger((TENANT, &s), (1, &[]), None, size).unwrap().next,
+    );
+    let range = AuditRange {
+        owners: vec![TENANT],
+        ..AuditRange::default()
+    };
+    bounded(
+        "audit",
+        all.audit(&range, None, size, |_| false).unwrap().next,
+    );
+    bounded("chain", all.audit_chain(None, size).unwrap().next);
+}
+
+#[test]
+fn a_search_looks_only_where_it_can_find() {
+    let (all, _, id) = crowded();
+    let size = Size {
+        examined: EXAMINED,
+        ..Size::of(ROWS)
+    };
+    for (search, count) in [
+        (
+            Search {
+                prefix: format!("{id}-001"),
+                ..Search::default()
+            },
+            10,
+        ),
+        (
+            Search {
+                finished_to: Some(all.now.minus(Millis::days(1))),
+                ..Search::default()
+            },
+            0,
+        ),
+        (
+            Search {
+                finished_from: Some(all.now.plus(Millis::days(1))),
+                ..Search::default()
+            },
+            0,
+        ),
+        (
+            Search {
+                group: Some(7),
+                ..Search::default()
+            },
+            0,
+        ),
+    ] {
+        let page = all
+            .search_final(TENANT, &search, None, size, |_| true)
+            .unwrap();
+        assert_eq!((page.items.len(), page.next), (count, None), "{search:?}");
+    }
+}

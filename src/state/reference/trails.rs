@@ -1,0 +1,69 @@
+//! Which events and links an entry leaves. Hashes are checked by `verify`, after every entry.
+
+use super::admin::wrote;
+use super::{Answer, DAYS_90, Model, Record, class_bucket, class_keeping, history_key};
+use punctual_base::time::Millis;
+use punctual_model::command::outcome::Written;
+
+#[derive(Default)]
+pub(super) struct Trails {
+    retention: Option<Millis>,
+    /// The entry that turned the feed on.
+    since: u64,
+    events: Vec<(String, String)>,
+    records: usize,
+    links: u64,
+}
+
+impl Trails {
+    pub(super) fn audited(&mut self, action: &str, target: &str) {
+        self.records += 1;
+        if action != "access.denied" {
+            self.events.push((action.to_owned(), target.to_owned()));
+        }
+    }
+}
+
+impl Model {
+    pub(super) fn event(&mut self, action: &str, (tenant, id): &(u32, String)) {
+        let target = format!("{}/{id}", self.tenants[tenant].id);
+        self.trails.events.push((action.to_owned(), target));
+    }
+
+    pub(super) fn put_feed(&mut self, retention: Option<Millis>) -> Answer {
+        match std::mem::replace(&mut self.trails.retention, retention) {
+            before if before == retention => return wrote(Written::Unchanged, self.revision()),
+            None => self.trails.since = self.token,
+            Some(_) => {}
+        }
+        self.audit(0, "settings.put", "feed".to_owned());
+        wrote(Written::Updated, self.revision())
+    }
+
+    /// No entry of a history has more events than one row holds.
+    pub(super) fn end_entry(&mut self) {
+        let (now, token) = (self.now, self.token);
+        let key = |class, tag| {
+            [
+                history_key(class, class_bucket(class, now), 0, tag),
+                token.to_be_bytes().to_vec(),
+            ]
+            .concat()
+        };
+        let records = std::mem::take(&mut self.trails.records);
+        if records > 0 && self.cluster.level() > 1 {
+            self.trails.links += 1;
+            self.history
+                .insert(key(DAYS_90, b'H'), Record::Link(self.trails.links, records));
+        }
+        let mut events = std::mem::take(&mut self.trails.events);
+        events.sort();
+        if let Some(keep) = self.trails.retention
+            && self.trails.since != token
+            && !events.is_empty()
+        {
+            let key = [key(class_keeping(keep.0), b'F'), vec![0; 4]].concat();
+            self.history.insert(key, Record::Events(events));
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! Deleting a tenant: it is closed at once, kept for a hold, and then removed in the steps of an operation.
+//!
+//! Callers: [`crate::apply`], [`crate::operations`]. A step finds its rows itself, because all of them go and nothing has to be
+//! judged. Whoever stores something new for a tenant removes it in [`remove_next`]; a test looks for rows that are left.
+//! Invariants:
+//! 1. During the hold nothing is removed, and an abort brings back the pause that there was, or none.
+//! 2. The state is sound after every step: live things end by the commands that people use.
+//! 3. Audit records stay for their time, and the tenant's number is never used again.
+
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::context::Context;
+use crate::history::{first_row, kept_range, past_its_tag};
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use crate::{audit, checks, dead_groups};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{OperationId, TenantId, TenantNo};
+use punctual_base::time::Millis;
+use punctual_model::brake::BrakeScope;
+use punctual_model::command::admin::{AdminCommand, DeleteTenant, PauseScope};
+use punctual_model::command::executions::{CancelExecution, CancelMode};
+use punctual_model::command::operations::{CreateOperation, OperationCommand};
+use punctual_model::command::outcome::{Effect, Outcome, Refusal, Written};
+use punctual_model::command::schedules::DeleteSchedule;
+use punctual_model::command::{Actor, Command, Expect};
+use punctual_model::execution::{Execution, FinalExecution};
+use punctual_model::history::DeletedTenant;
+use punctual_model::operation::{
+    Operation, OperationAction, OperationSpec, OperationState, Selection, TenantDeletion,
+};
+use punctual_model::policy::PauseInfo;
+use punctual_model::queue::KeyState;
+use punctual_model::retention::RetentionClass;
+use punctual_model::schedule::Schedule;
+use punctual_store::keys::{self, HistoryKey};
+use punctual_store::value::{self, Stored};
+use punctual_store::{Family, KeyRange};
+
+/// Most things that one step removes.
+const STEP_MAX: u32 = 100;
+
+/// Turns a command away that would change a tenant which is being deleted. The leader's own go on: leases still end.
+#[inline]
+pub(crate) fn refusal(
+    context: &Context<'_>,
+    command: &Command,
+    body: &dyn Apply,
+) -> Option<Refusal> {
+    let state = &*context.state;
+    if state.operations.is_empty() || context.caller.actor == Actor::Leader {
+        return None;
+    }
+    let tenant = match command {
+        Command::Operation(OperationCommand::Steer(_)) => return None,
+        Command::Admin(AdminCommand::PutTenant(put)) => context.tenant(&put.tenant).ok(),
+        Command::Admin(AdminCommand::SetPause(set)) => match &set.scope {
+            PauseScope::Tenant(id) => context.tenant(id).ok(),
+            _ => body.tenant(state),
+        },
+        _ => body.tenant(state),
+    };
+    let operation = state.tenants.get(&tenant?)?.deletion?;
+    Some(Refusal::TenantDeleting { operation })
+}
+
+impl Apply for DeleteTenant {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let no = context.tenant(&self.tenant).unwrap_or(NO_TENANT);
+        let Some(row) = context.state.tenants.get(&no).cloned() else {
+            return Ok(Err(Refusal::TenantNotFound));
+        };
+        if no == TenantNo::DEFAULT {
+            return Ok(Err(Refusal::Protected));
+        }
+        if let Some(OperationId(revision)) = row.deletion {
+            let written = Written::Existing;
+            return Ok(Ok(Outcome::Written { written, revision }));
+        }
+        if let Err(refusal) = checks::expect(self.expect, Some(row.revision)) {
+            return Ok(Err(refusal));
+        }
+        let used = context.state.usage.get(&no).copied().unwrap_or_default();
+        let begun = operation(self, used.schedules.saturating_add(used.open)).apply(context)?;
+        if begun.is_err() {
+            return Ok(begun);
+        }
+        let (id, now) = (OperationId(context.revision()), context.now);
+        if let Some(operation) = context.operation_mut(id) {
+            operation.deletion = Some(TenantDeletion {
+                tenant: row.id,
+                hold_until: now.plus(self.hold),
+                paused: row.paused,
+            });
+        }
+        let pause = PauseInfo {
+            by: context.caller.actor.as_str().to_owned(),
+            reason: Some(format!("operation {id} deletes the tenant")),
+            since: now,
+            until: None,
+        };
+        mark(context, no, Some(id), Some(pause));
+        context.audit(NO_TENANT, "tenant.delete", self.tenant.to_string())?;
+        Ok(begun)
+    }
+}
+
+/// The operation of a deletion. History is not counted, so `matched` is a lower bound.
+pub(crate) fn operation(command: &DeleteTenant, matched: u64) -> CreateOperation {
+    let spec = OperationSpec {
+        action: OperationAction::DeleteTenant,
+        selection: Selection::default(),
+        rate: command.rate,
+        canary: 0,
+        max_failed: 100,
+        mode: CancelMode::Now,
+        range: None,
+        ramp: Millis::ZERO,
+        changes: None,
+    };
+    CreateOperation {
+        tenant: command.tenant.clone(),
+        spec,
+        matched,
+        at_least: true,
+    }
+}
+
+/// Closes a tenant for `deletion`, or opens it again.
+pub(crate) fn mark(
+    context: &mut Context<'_>,
+    no: TenantNo,
+    deletion: Option<OperationId>,
+    paused: Option<PauseInfo>,
+) {
+    let revision = context.revision();
+    if let Some(row) = context.tenant_mut(no) {
+        (row.deletion, row.paused, row.revision) = (deletion, paused, revision);
+    }
+    context.effects.push(Effect::ReviewAdmission);
+}
+
+/// Removes what the rate allows in a tenth of a second, and the tenant itself when nothing else is left.
+pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantId) -> Verdict {
+    let others = context.state.operations.values();
+    let others = others.filter(|other| other.tenant == row.tenant && other.id != row.id);
+    for id in others.map(|other| other.id).collect::<Vec<_>>() {
+        context.remove_operation(id);
+    }
+    let mut done = 0;
+    while done < row.spec.rate.div_ceil(10).clamp(1, STEP_MAX) {
+        if !remove_next(context, (row.tenant, name), &mut row.cursor)? {
+            remove_tenant(context, row.tenant, name)?;
+            row.state = OperationState::Done { at: context.now };
+            break;
+        }
+        done += 1;
+    }
+    row.steps += 1;
+    row.done += u64::from(done);
+    context.put_operation(row);
+    Ok(Ok(Outcome::Processed { done }))
+}
+
+/// Removes one thing, if there is one. `cursor` is the key of the one before: a search from the beginning would wade through
+/// all deletions so far.
+fn remove_next(
+    context: &mut Context<'_>,
+    (no, name): (TenantNo, &TenantId),
+    cursor: &mut Vec<u8>,
+) -> Result<bool, Fault> {
+    let (tenant, expect) = (name.clone(), Expect::Any);
+    let used = context.state.usage.get(&no).copied().unwrap_or_default();
+    let own = context.state.keys.range((no, String::new())..);
+    let mut own = own.take_while(|((owner, _), _)| *owner == no);
+    let key = own
+        .find(|(_, row)| **row != KeyState::default())
+        .map(|((_, key), _)| key.clone());
+    if used.schedules > 0 {
+        let Schedule { id, .. } = next_live(context, keys::SCHEDULE, no, cursor)?;
+        let _found_again_if_refused = DeleteSchedule { tenant, id, expect }.apply(context)?;
+    } else if used.open > 0 {
+        let Execution { id, .. } = next_live(context, keys::EXECUTION, no, cursor)?;
+        let mode = CancelMode::Now;
+        let _found_again_if_refused = CancelExecution {
+            tenant,
+            id,
+            mode,
+            expect,
+        }
+        .apply(context)?;
+    } else if let Some(key) = key {
+        *context.key_mut(no, &key) = KeyState::default();
+    } else {
+        return remove_history(context, no, cursor);
+    }
+    Ok(true)
+}
+
+/// The next row of a kind of which the tenant has some. A notice may have come into being behind the cursor.
+fn next_live<T: Stored>(
+    context: &Context<'_>,
+    tag: u8,
+    tenant: TenantNo,
+    cursor: &mut Vec<u8>,
+) -> Result<T, Fault> {
+    let all = KeyRange::prefix(&[&[tag], tenant.0.to_be_bytes().as_slice()].concat());
+    let rest = KeyRange {
+        from: all.from.clone().max(cursor.clone()),
+        to: all.to.clone(),
+    };
+    for range in [rest, all] {
+        if let Some((key, bytes)) = first_row(&context.txn, Family::Live, &range)? {
+            *cursor = key;
+            return value::decode(&bytes);
+        }
+    }
+    Err(Fault::invariant(format!(
+        "tenant {} counts rows that it does not have",
+        tenant.0
+    )))
+}
+
+/// Removes the next final execution or ledger row; a few seeks for each bucket in between.
+fn remove_history(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    cursor: &mut Vec<u8>,
+) -> Result<bool, Fault> {
+    // Keys of `history` begin with a small number, all others with a letter.
+    let from = Some(cursor.clone()).filter(|key| !key.first().is_some_and(u8::is_ascii_alphabetic));
+    for class in RetentionClass::all() {
+        let mut range = kept_range(&context.state.cluster, class);
+        range.from = range.from.max(from.clone().unwrap_or_default());
+        while let Some((key, bytes)) = first_row(&context.txn, Family::History, &range)? {
+            let found =
+                HistoryKey::read(&key).ok_or_else(|| Fault::corrupt("a short key in history"))?;
+            if found.tenant != tenant {
+                let bucket = found
+                    .bucket
+                    .saturating_add(u32::from(found.tenant > tenant));
+                range.from = keys::final_prefix(class, bucket, tenant).max(past_its_tag(&key));
+                continue;
+            }
+            // A group goes with its last dead letter.
+            if matches!(found.tag, keys::AUDIT | keys::DEAD_GROUP) {
+                range.from = past_its_tag(&key);
+                continue;
+            }
+            if found.tag == keys::FINAL {
+                let done: FinalExecution = value::decode(&bytes)?;
+                dead_groups::leave(context, &done, (class, found.bucket))?;
+                if done.execution.chosen_id {
+                    context.delete(Family::Keys, keys::pointer(&done.execution.id, tenant));
+                }
+            }
+            cursor.clone_from(&key);
+            context.delete(Family::History, key);
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn remove_tenant(context: &mut Context<'_>, no: TenantNo, name: &TenantId) -> Result<(), Fault> {
+    let is_its =
+        |scope: &&BrakeScope| matches!(scope, BrakeScope::Key { tenant, .. } if tenant == name);
+    let brakes: Vec<_> = context
+        .state
+        .brakes
+        .keys()
+        .filter(is_its)
+        .cloned()
+        .collect();
+    for scope in &brakes {
+        context.remove_brake(scope);
+    }
+    context
+        .cluster_mut()
+        .troubled
+        .retain(|(tenant, _)| *tenant != no);
+    context.remove_tenant(no);
+    context.effects.push(Effect::ReviewAdmission);
+    let mut key = keys::deleted_tenants(audit::class(), audit::class().bucket(context.now));
+    key.extend_from_slice(&no.0.to_be_bytes());
+    context.put(
+        Family::History,
+        key,
+        &DeletedTenant {
+            number: no,
+            id: name.clone(),
+        },
+    )?;
+    context.audit(NO_TENANT, "tenant.removed", name.to_string())
+}
