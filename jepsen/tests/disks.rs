@@ -185,6 +185,11 @@ async fn nodes_that_stopped_at_different_entries_compare_as_equal() {
     write(&api, "before", 5).await;
     stop(&mut cluster, early).await;
     write(&api, "after", 5).await;
+    let (code, said) = compared(&cluster.data_dir(early), Path::new(&cluster.url(leader)));
+    assert!(
+        code == 0 && said.contains("compared with the peer"),
+        "{said}"
+    );
     stop(&mut cluster, leader).await;
     for (own, peer) in [(early, leader), (leader, early)] {
         let (code, said) = compared(&cluster.data_dir(own), &cluster.data_dir(peer));

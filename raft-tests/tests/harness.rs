@@ -1,5 +1,6 @@
 //! The simulation proves itself: it is repeatable, and it finds bugs that are planted.
 
+use clap::ValueEnum;
 use raft_tests::sim::ills::Ill;
 use raft_tests::sim::options::Overrides;
 use raft_tests::sim::seed::Seed;
@@ -89,4 +90,52 @@ fn a_node_with_an_old_copy_stops_and_the_others_go_on() {
 #[test]
 fn wrong_clocks_with_one_voter_down_move_no_time() {
     bears(Ill::SkewedElection);
+}
+
+#[test]
+fn clocks_that_are_set_bend_no_time() {
+    bears(Ill::ClocksSetBack);
+}
+
+#[test]
+fn an_empty_node_gets_the_vote_of_a_dead_one_only() {
+    bears(Ill::LostDisk);
+}
+
+#[test]
+fn a_hostile_peer_stops_nobody() {
+    bears(Ill::HostilePeer);
+}
+
+#[test]
+fn nothing_is_lost_when_all_disks_are_full() {
+    bears(Ill::FullDisks);
+}
+
+#[test]
+fn reads_that_deliver_in_a_later_office_strand_no_work() {
+    bears(Ill::LateReads);
+}
+
+/// For the table of `scripts/canaries`.
+#[test]
+#[ignore = "prints the first run that the planted bug in PUNCTUAL_CANARY breaks"]
+fn first_seed_that_fails() {
+    let ills = Ill::value_variants().iter().map(|ill| (1, Some(*ill)));
+    for (seed, ill) in (0..10).map(|seed| (seed, None)).chain(ills) {
+        let overrides = Overrides {
+            ill,
+            ..Overrides::default()
+        };
+        let report = run_seed(Seed(seed), &overrides, &|seed, options| {
+            Kind::Scheduler.make(seed, options)
+        });
+        if !report.violations.is_empty() {
+            let ill = ill.and_then(|ill| ill.to_possible_value());
+            let ill = ill
+                .map(|ill| format!(", {}", ill.get_name()))
+                .unwrap_or_default();
+            return println!("found by {seed}{ill}");
+        }
+    }
 }

@@ -392,8 +392,12 @@ impl Api {
             return Err(Error::new(Code::TooManyRequests, detail).after(Millis::secs(1)));
         }
         if !self.leader.in_office() {
-            // Without a majority the state as it is here decides.
-            let _newest = self.consensus.read_barrier().await;
+            // Without a majority the state as it is here decides, unless a restart has left it behind.
+            let is_recovered = self.consensus.status().recovered;
+            let newest = self.consensus.read_barrier().await;
+            if !is_recovered {
+                newest?;
+            }
         }
         let unknown = || {
             unauthenticated("the token is not known: it was revoked, has expired, or never was one")

@@ -24,6 +24,7 @@ use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Access, Matched, Route};
 use punctual_base::time::Millis;
+use punctual_base::time::corrections::Corrections;
 use punctual_leader::clock::age;
 use punctual_model::command::Actor;
 use punctual_raft::BarrierError;
@@ -246,6 +247,12 @@ impl Api {
         let is_apart = call.request.body.len() > LONG_BODY
             && tokio::runtime::Handle::try_current().is_ok_and(has_threads);
         let mut handling = (route.handler)(Arc::clone(self), call);
+        if let Some(corrections) = self.leader.corrections() {
+            let mut plain = handling;
+            handling = Box::pin(std::future::poll_fn(move |context| {
+                Corrections::during(Some(&corrections), || plain.as_mut().poll(context))
+            }));
+        }
         if is_apart {
             let step = std::future::poll_fn(|context| {
                 let step = tokio::task::block_in_place(|| handling.as_mut().poll(context));
@@ -294,7 +301,10 @@ impl Api {
             return Ok(reply);
         }
         let reader = self.replica.read();
-        let age = age(reader.now(), self.runtime.clock().wall());
+        let age = age(
+            reader.cluster.corrections.shown(reader.now()),
+            self.runtime.clock().wall(),
+        );
         Ok(reply
             .with("x-applied-index", reader.token().to_string())
             .with("x-applied-age-ms", age.0.to_string()))

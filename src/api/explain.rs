@@ -101,7 +101,10 @@ impl<'a> Sight<'a> {
                 let rate = rate_of(&self.reader, gate, subject);
                 let rate = rate.map(|r| format!(" ({} per {})", r.count, duration::format(r.per)));
                 let rate = rate.unwrap_or_default();
-                let detail = format!("the rate of {what}{rate} lets the next one go at {at}");
+                let detail = format!(
+                    "the rate of {what}{rate} lets the next one go at {}",
+                    at.shown()
+                );
                 shut_until(gate.as_str(), detail, at)
             }
         }
@@ -174,7 +177,7 @@ fn shut_by(gate: &str, what: &str, pause: &PauseInfo, is_told: bool) -> wire::Ex
     let who = by.as_ref().map(|by| format!(" by {by}"));
     let why = reason.as_ref().map(|reason| format!(": {reason}"));
     let (who, why) = (who.unwrap_or_default(), why.unwrap_or_default());
-    let detail = format!("{what} is paused{who} since {}{why}", pause.since);
+    let detail = format!("{what} is paused{who} since {}{why}", pause.since.shown());
     wire::ExplainedGate {
         by,
         reason,
@@ -191,7 +194,10 @@ fn braked(gate: Gate, what: &str, brake: &Brake, at: Timestamp) -> wire::Explain
         _ if brake.spec.is_manual => "was engaged by hand".to_owned(),
         _ => "is engaged until a probe succeeds".to_owned(),
     };
-    let detail = format!("the brake of {what} {how}; the next one may go at {at}");
+    let detail = format!(
+        "the brake of {what} {how}; the next one may go at {}",
+        at.shown()
+    );
     wire::ExplainedGate {
         since: brake.slowed.map(|slowed| slowed.since.into()),
         ..shut_until(gate.as_str(), detail, at)

@@ -136,7 +136,7 @@ impl Api {
             return Ok(None);
         };
         if record.fingerprint != key.fingerprint {
-            return Err(conflict(&record, until));
+            return Err(conflict(&record, until.shown()));
         }
         Ok(Some(Answer {
             index: record.index,

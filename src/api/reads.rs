@@ -15,6 +15,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rt::blocking;
 use punctual_base::time::Timestamp;
+use punctual_base::time::corrections::Corrections;
 use punctual_base::time::duration;
 use punctual_base::width;
 use punctual_calendar::Compiled;
@@ -195,7 +196,7 @@ impl Api {
         now: Timestamp,
     ) -> Vec<SkipRecord> {
         let compiled = self.compiled(tenant, row);
-        let lapsed = compiled.map(|c| punctual_planner::lapsed(row, status, &c, now));
+        let lapsed = compiled.map(|c| punctual_planner::lapsed(row, status, &c, now.shown()));
         lapsed.unwrap_or_default()
     }
 
@@ -213,7 +214,7 @@ impl Api {
         let local = |at: Timestamp| compiled.as_ref().map(|c| c.local(at));
         let mut warnings = compiled
             .as_ref()
-            .map(|c| rule::warnings(c, resident.applied.now))
+            .map(|c| rule::warnings(c, resident.applied.now.shown()))
             .unwrap_or_default();
         let planned = compiled.as_ref().zip(status.next);
         warnings.extend(
@@ -326,7 +327,8 @@ impl Api {
         F: FnOnce(&Self) -> Result<T, Error> + Send + 'static,
     {
         let api = Arc::clone(self);
-        match blocking(self.runtime.as_ref(), move || work(&api)).await {
+        let read = move || Corrections::during(api.leader.corrections().as_ref(), || work(&api));
+        match blocking(self.runtime.as_ref(), read).await {
             Some(result) => result,
             None => Err(Error::new(Code::Stopping, "the node is stopping")),
         }

@@ -184,7 +184,8 @@ impl Node {
             self.cluster.pass(1).await;
         }
         if leader.in_office() {
-            let until = self.clock.wall();
+            let corrections = leader.corrections().unwrap_or_default();
+            let until = corrections.logged(self.clock.wall());
             leader.caught_up(until).await.expect("it is in office");
         }
     }

@@ -19,6 +19,7 @@ mod cases_reports;
 mod cases_schedules;
 mod cases_times;
 mod cases_waiting;
+mod clocks;
 mod crew;
 mod dead_letters;
 mod dependencies;

@@ -53,6 +53,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Runs `work`, which may block on the disk, away from the async threads (inline in the simulation).
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
 
+    /// Hands over what blocking work has read. A thread may stand still between the two; the simulation makes it do so.
+    fn deliver(&self, hand_over: Box<dyn FnOnce() + Send>) {
+        hand_over();
+    }
+
     /// The node's clock.
     fn clock(&self) -> Arc<dyn Clock>;
 

@@ -32,7 +32,12 @@ pub(super) enum Verb {
     },
     /// Remove a node, dead or alive.
     RemoveMember {
-        /// Its node_id.
+        /// Its number in `cluster status`.
+        node: u64,
+    },
+    /// Give the vote of a dead node to the one that waits under its node_id (auto_replace = false).
+    Replace {
+        /// The node_id of both.
         node: u64,
     },
     /// Hand leadership to another node.
@@ -86,6 +91,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 });
             });
         }
+        Verb::Replace { node } => replace(node, client, output).await?,
         Verb::Transfer { to } => {
             let answer = client
                 .transfer_leadership(&TransferLeadership { to })
@@ -122,6 +128,25 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         }
     }
     Ok(Code::Ok)
+}
+
+async fn replace(name: u64, client: &Client, output: &Output) -> Result<(), Failure> {
+    let members = client.cluster().await?.value.members;
+    let Some(new) = members
+        .into_iter()
+        .find(|m| m.name == name && m.node != name && !m.voter)
+    else {
+        return Err(Failure::other(format!(
+            "no node waits to replace node {name}: start one with that node_id and an empty data directory"
+        )));
+    };
+    let body = AddMember {
+        node: new.node,
+        peer: new.peer,
+        api: new.api,
+        voter: None,
+    };
+    add(&body, client, output).await
 }
 
 async fn add(body: &AddMember, client: &Client, output: &Output) -> Result<(), Failure> {
@@ -217,7 +242,13 @@ fn clock_shown(cluster: &Cluster) -> String {
             "confirmed; {} ms behind the cluster's time, which goes at half speed until they meet",
             clock.ahead_ms.unsigned_abs()
         ),
-        true => "confirmed".to_owned(),
+        true => match clock.corrected_at {
+            Some(at) => format!(
+                "confirmed; last set at {at} ({:+} ms in all)",
+                clock.corrected_ms
+            ),
+            None => "confirmed".to_owned(),
+        },
         false => format!(
             "NOT CONFIRMED: the leader's wall clock is {:+} ms from the cluster's time. Set it right, or accept it: \
              punctual cluster accept-clock",

@@ -147,7 +147,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         }),
         Noun::Serve(serve) => serve::run(&serve, output),
         Noun::Config(verb) => config::run(&verb, output),
-        Noun::Store(verb) => store::run(&verb, output),
+        Noun::Store(verb) => store::run(&verb, &connection, output),
         Noun::Backup(verb) => block_on(backup::run(verb, &connection, output)),
         Noun::Worker(words) => block_on(workers::run(*words, &connection, output)),
         Noun::ExecAs { user, command } => {

@@ -1,10 +1,13 @@
 //! `punctual store …`: offline work on a node's data.
 
+mod live;
+
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use serde_json::json;
 
+use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
@@ -12,10 +15,10 @@ use crate::node::DataDir;
 use punctual_base::fault::Fault;
 use punctual_rocks::log::{RocksLog, survey};
 use punctual_rocks::{RocksMemory, RocksStore};
-use punctual_state::digest::compare::compare;
+use punctual_state::digest::compare::{REPLAY_BYTES_MAX, Side, compare};
 use punctual_state::verify::{Problem, Report, verify};
 use punctual_store::StateStore;
-use punctual_store::log::LogStatus;
+use punctual_store::log::{LogStatus, LogStore};
 
 /// Memory for a check: it reads everything once, so a large cache would not help.
 const CACHE_BYTES: usize = 64 << 20;
@@ -24,7 +27,7 @@ const MEMTABLE_BYTES: usize = 8 << 20;
 /// Rows that are listed; more are counted.
 const DIFFERENCES_MAX: usize = 100;
 const TOO_FAR_APART: &str = "the two cannot be compared: the log between their states is purged, or longer than 256 MiB; \
-                             stop the nodes closer together";
+                             compare sooner after the first one has stopped";
 
 /// Verbs of `store`.
 #[derive(Debug, Subcommand)]
@@ -35,20 +38,22 @@ pub(super) enum Verb {
         /// The node's data directory.
         #[arg(long, value_name = "DIR", default_value = "./punctual-data")]
         data_dir: PathBuf,
-        /// Also compare every row with the data directory of another stopped node, or a copy of it.
-        #[arg(long, value_name = "DIR")]
+        /// Also compare every row with another node: the data directory of a stopped one, or the URL of a running one.
+        #[arg(long, value_name = "DIR|URL")]
         peer: Option<PathBuf>,
     },
 }
 
-pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
+pub(super) fn run(verb: &Verb, connection: &Connection, output: &Output) -> Result<Code, Failure> {
     let Verb::Verify { data_dir, peer } = verb;
     let own = lock(data_dir, "--data-dir")?;
-    let peer = peer.as_deref().map(|dir| lock(dir, "--peer")).transpose()?;
-    let failed = |fault: Fault| Failure::other(fault.to_string());
     let (mut report, log) = check(own.path()).map_err(failed)?;
     if let Some(peer) = peer {
-        let index = compare_with(own.path(), peer.path(), &mut report).map_err(failed)?;
+        let index = match peer.to_str().filter(|text| text.contains("://")) {
+            Some(url) => live::compare(own.path(), url, connection, &mut report)?,
+            None => compare_stopped(own.path(), lock(peer, "--peer")?.path(), &mut report)
+                .map_err(failed)?,
+        };
         let index = index.ok_or_else(|| Failure::other(TOO_FAR_APART))?;
         output.note(&format!("compared with the peer at log index {index}"));
     }
@@ -74,15 +79,30 @@ fn open(data_dir: &Path) -> Result<RocksStore, Fault> {
     RocksStore::open(data_dir, &RocksMemory::new(CACHE_BYTES, MEMTABLE_BYTES))
 }
 
+#[allow(clippy::needless_pass_by_value, reason = "the form that map_err takes")]
+fn failed(fault: Fault) -> Failure {
+    Failure::other(fault.to_string())
+}
+
+fn compare_stopped(own: &Path, peer: &Path, report: &mut Report) -> Result<Option<u64>, Fault> {
+    let (store, log) = (open(peer)?, RocksLog::open(peer)?);
+    compare_with(
+        own,
+        (store.snapshot(), &|from, end| {
+            log.read(from, end, REPLAY_BYTES_MAX)
+        }),
+        report,
+    )
+}
+
 /// Each row that differs is a problem.
-fn compare_with(own: &Path, peer: &Path, report: &mut Report) -> Result<Option<u64>, Fault> {
-    let (stores, logs) = (
-        (open(own)?, open(peer)?),
-        (RocksLog::open(own)?, RocksLog::open(peer)?),
-    );
+fn compare_with(own: &Path, peer: Side<'_>, report: &mut Report) -> Result<Option<u64>, Fault> {
+    let (store, log) = (open(own)?, RocksLog::open(own)?);
     compare(
-        (stores.0.snapshot(), &logs.0),
-        (stores.1.snapshot(), &logs.1),
+        (store.snapshot(), &|from, end| {
+            log.read(from, end, REPLAY_BYTES_MAX)
+        }),
+        peer,
         |family, key, how| {
             report.problem_count += 1;
             if report.problems.len() < DIFFERENCES_MAX {

@@ -113,7 +113,24 @@ impl Client {
     /// # Errors
     /// As [`Client::call`].
     pub async fn backup(&self) -> Result<Backup, Error> {
-        let call = Call::new(Method::Get, "/v1/cluster/backup");
+        self.download(Call::new(Method::Get, "/v1/cluster/backup"))
+            .await
+    }
+
+    /// Some entries of a node's log from index `from` on, in the node's own format.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn log(&self, from: u64) -> Result<Vec<u8>, Error> {
+        let call = Call::new(Method::Get, "/v1/cluster/log").query("from_index", Some(from));
+        let (mut body, mut bytes) = (self.download(call).await?, Vec::new());
+        while let Some(piece) = body.piece().await? {
+            bytes.extend_from_slice(&piece);
+        }
+        Ok(bytes)
+    }
+
+    async fn download(&self, call: Call) -> Result<Backup, Error> {
         let mut left = self.servers.len();
         loop {
             left = left.saturating_sub(1);

@@ -133,7 +133,7 @@ pub const KEYS: &[Key] = &[
         get: |c| plain(c.node_id),
         ..key(
             "node_id",
-            &["This node's number. A number is never used again, not even for a replaced machine."],
+            &["This node's number. Only a machine that replaces this one may use it again."],
         )
     },
     Key {
@@ -259,6 +259,18 @@ pub const KEYS: &[Key] = &[
             &[
                 "Start empty and wait until `punctual cluster add-member` adds this node to a running",
                 "cluster, instead of founding one from [[peers]]. Ignored once the node has data.",
+            ],
+        )
+    },
+    Key {
+        default: "true",
+        range: "true, false",
+        set: |c, v| boolean(v).map(|b| c.auto_replace = b),
+        get: |c| plain(c.auto_replace),
+        ..key(
+            "auto_replace",
+            &[
+                "false: a node that comes back with an empty disk votes only after `punctual cluster replace`.",
             ],
         )
     },

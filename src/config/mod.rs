@@ -40,7 +40,7 @@ pub struct ServeConfig {
     pub max_clock_skew: Duration,
     /// How far a leader's wall clock may be from what it should show, before somebody has to vouch for it.
     pub max_clock_leap: Duration,
-    /// This node's number, unique in the cluster for ever; at least 1.
+    /// This node's number, unique in the cluster; at least 1.
     pub node_id: u64,
     /// Name of the cluster; nodes of another name are refused.
     pub cluster_name: String,
@@ -66,6 +66,8 @@ pub struct ServeConfig {
     pub peers: Vec<PeerConfig>,
     /// Wait to be added to a running cluster instead of founding one from `peers`.
     pub join: bool,
+    /// A node that comes back with an empty disk gets its vote without an operator.
+    pub auto_replace: bool,
     /// Start although the node's own record says that its log lost acknowledged entries (a single node only).
     pub accept_data_loss: bool,
     /// Let everybody who sends no token do everything.
@@ -258,6 +260,7 @@ impl Default for ServeConfig {
             peer_listen: None,
             peers: Vec::new(),
             join: false,
+            auto_replace: true,
             accept_data_loss: false,
             insecure_no_auth: false,
             admin_token_file: None,

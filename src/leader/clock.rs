@@ -11,6 +11,8 @@
 //! The table of who may lead, and how fast time goes then, is in ARCHITECTURE.md; `tests` hold one case for each row.
 //! Trusted time is kept as a single instant, `zero`: what it was when the monotonic clock stood at zero.
 
+mod calendar;
+
 use std::sync::Arc;
 
 use punctual_base::canary::planted;
@@ -74,6 +76,8 @@ pub struct ClockBounds {
     pub skew: Millis,
     /// `max_clock_leap`: from trusted time without anybody's word.
     pub leap: Millis,
+    /// A leap beyond that moves calendar time only. Off for the drawn faults of the simulation, whose checks know one reading of time.
+    pub corrects: bool,
 }
 
 /// What a node that was elected does about its clock.
@@ -133,6 +137,7 @@ pub struct StampClock {
     last: Timestamp,
     /// Milliseconds of the last leap that somebody vouched for.
     leap: Option<i64>,
+    calendar: calendar::Calendar,
 }
 
 impl StampClock {
@@ -160,14 +165,15 @@ impl StampClock {
             rate: Rate::Idle,
             last: Timestamp::MIN,
             leap: None,
+            calendar: calendar::Calendar::default(),
         }
     }
 
     /// Learns from replicated time and from the other clocks; a follower does so all the time, so that it knows what to
     /// expect of its own wall clock should it ever lead.
     pub fn observe(&mut self, replicated: Timestamp) {
-        let (wall, now) = (self.clock.wall(), self.clock.monotonic());
-        if self.peers.judge(wall) == PeerVerdict::Agree {
+        let (wall, now) = (self.wall(), self.clock.monotonic());
+        if self.peers.judge(self.shown(wall)) == PeerVerdict::Agree {
             self.trust(wall.minus(now), now);
         }
         // The first look finds an entry of unknown age, which says less than what was kept.
@@ -178,19 +184,23 @@ impl StampClock {
         if is_news && has_begun(replicated) {
             let zero = replicated.minus(now);
             self.zero = Some(self.zero.map_or(zero, |known| known.max(zero)));
+            self.note_entry(zero, wall.minus(now));
         }
         self.last = self.last.max(replicated);
     }
 
     /// Judges the wall clock for a term of office that goes on from replicated time.
     pub fn take_office(&mut self, replicated: Timestamp) -> Standing {
-        self.clock.move_to(replicated);
+        if self.calendar.steady.is_none() {
+            // A manual clock begins where the log ends.
+            self.clock.move_to(self.shown(replicated));
+        }
         if !has_begun(replicated) {
             // Nobody has used the cluster: there is nothing to compare with, and nothing to lose.
             self.zero = None;
         }
         self.observe(replicated);
-        let (wall, now) = (self.clock.wall(), self.clock.monotonic());
+        let (wall, now) = (self.wall(), self.clock.monotonic());
         let (mut accepted, verdict) = self.judge(wall, now);
         if !accepted {
             let is_young = elapsed(now, self.begun) < EVIDENCE_WAIT;
@@ -202,6 +212,7 @@ impl StampClock {
                 return Standing::GivesWay;
             }
             if self.zero.is_none() {
+                self.calendar.assumed = Some(now);
                 self.trust(wall.minus(now), now);
                 accepted = verdict != PeerVerdict::Disagree;
             }
@@ -222,7 +233,7 @@ impl StampClock {
 
     /// Makes sure that no later stamp is below replicated time.
     pub fn raise(&mut self, replicated: Timestamp) {
-        self.clock.move_to(replicated);
+        self.clock.move_to(self.shown(replicated));
         if replicated <= self.stamp() {
             return;
         }
@@ -249,7 +260,7 @@ impl StampClock {
 
     /// Whether the office has to end, because the wall clock would be judged otherwise now, or has leapt.
     pub fn is_outdated(&mut self) -> bool {
-        let (wall, now) = (self.clock.wall(), self.clock.monotonic());
+        let (wall, now) = (self.wall(), self.clock.monotonic());
         let (accepted, verdict) = self.judge(wall, now);
         match self.rate {
             Rate::Idle => false,
@@ -267,17 +278,21 @@ impl StampClock {
     /// be set.
     fn judge(&mut self, wall: Timestamp, now: Millis) -> (bool, PeerVerdict) {
         let zero = wall.minus(now);
-        let verdict = self.peers.judge(wall);
+        let verdict = self.peers.judge(self.shown(wall));
         let is_told = self
             .told
-            .is_some_and(|told| is_near(told, zero, self.bounds.skew));
+            .is_some_and(|told| is_near(told, self.shown(zero), self.bounds.skew));
         // That the machine was off explains why its clock is ahead of what is known, not why it is behind.
         let has_settled = verdict == PeerVerdict::Alone
             && self.is_new_boot
             && now >= SETTLED
             && self.zero.is_some_and(|known| known < zero);
+        if has_settled {
+            self.calendar.assumed = Some(now);
+        }
         let has_word = is_told
             || has_settled
+            || (verdict == PeerVerdict::Alone && self.is_first_setting(zero, now))
             || verdict == PeerVerdict::Agree
             || planted("unconfirmed_clock_leads");
         let is_expected = verdict != PeerVerdict::Disagree
@@ -332,7 +347,7 @@ impl StampClock {
         let now = self.stamp();
         ClockState {
             accepted: !matches!(self.rate, Rate::Monotonic { .. }),
-            ahead_ms: self.clock.wall().millis().saturating_sub(now.millis()),
+            ahead_ms: self.wall().millis().saturating_sub(now.millis()),
         }
     }
 
@@ -346,7 +361,7 @@ impl StampClock {
 
     /// The next stamp.
     pub fn stamp(&mut self) -> Timestamp {
-        let (wall, now) = (self.clock.wall(), self.clock.monotonic());
+        let (wall, now) = (self.wall(), self.clock.monotonic());
         let last = self.last;
         let at = match &mut self.rate {
             Rate::Idle => return wall.max(last),

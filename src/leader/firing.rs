@@ -16,6 +16,7 @@ use crate::proposer::Parcel;
 use crate::rules::Rules;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::executions::DUE_ITEMS_MAX;
 use punctual_model::command::schedules::{RemoveSchedule, ResumeSchedule, ScheduleCommand};
@@ -242,6 +243,7 @@ pub fn plot(
 
 /// What planning needs of the memory.
 struct PlotContext {
+    corrections: Corrections,
     level: u16,
     release: String,
     names: BTreeMap<TenantNo, TenantId>,
@@ -252,6 +254,7 @@ impl PlotContext {
     fn read(replica: &Replica, now: Timestamp, tasks: &[Task]) -> Self {
         let resident = replica.resident();
         let mut new = Self {
+            corrections: resident.cluster.corrections.clone(),
             level: resident.cluster.level(),
             release: resident.cluster.zone_release.clone(),
             names: BTreeMap::new(),
@@ -296,10 +299,13 @@ impl PlotContext {
                 tracing::error!(%tenant, schedule = %schedule.id, "its rule cannot be planned: {e}");
             })
             .ok()?;
+        if let Some(retime) = planner::plan_retime(schedule, status, &rule, &self.corrections) {
+            return Some(ScheduleCommand::Retime(retime));
+        }
         if let ScheduleState::Paused(pause) = &status.state {
             // It ended then, whenever that is noticed.
             let until = pause.until.filter(|until| *until <= now)?;
-            let last = until.minus(Millis(1));
+            let last = until.shifted(-status.offset).minus(Millis(1));
             let decision = planner::plan_resume(status, &rule, last, CatchUp::None);
             return Some(ScheduleCommand::Resume(ResumeSchedule {
                 tenant: tenant.clone(),
@@ -311,6 +317,7 @@ impl PlotContext {
             }));
         }
         let held = self.held.contains(&schedule.tenant);
+        let now = self.corrections.shown(now);
         let mut fire = planner::plan_fire(schedule, status, &rule, now, held)?;
         if self.level < 2 {
             // Older members do not read it. What is left is judged anew: all of it still runs.

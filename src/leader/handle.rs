@@ -7,6 +7,7 @@
 //! 2. Everything that waits in front of the office is bounded: commands, bytes, claims.
 
 mod call;
+mod clocks;
 mod reports;
 mod room;
 mod shown;
@@ -20,7 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::claims::NewClaim;
-use crate::clock::{ClockBounds, ClockState, KeptClock, PeerClocks, StampClock};
+use crate::clock::{ClockBounds, KeptClock, PeerClocks, StampClock};
 use crate::figures::{Board, LeaderMetric};
 use crate::handle::call::ClaimCall;
 use crate::handle::reports::ended_by;
@@ -36,6 +37,7 @@ use crate::workers::Workers;
 use crate::{Answer, Claim, Claimed, Figure, Reported, Unavailable, WorkerSeen};
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo, WorkerId};
 use punctual_base::rt::{AbortOnDrop, Runtime};
+use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Envelope;
 use punctual_model::command::leases::ReportItem;
@@ -71,6 +73,7 @@ impl LeaderSettings {
             clock: ClockBounds {
                 skew: Millis(500),
                 leap: Millis::minutes(1),
+                corrects: true,
             },
             commands_max: 50_000,
             bytes_max: 64 * 1024 * 1024,
@@ -107,6 +110,8 @@ pub(super) struct Shared {
     pub(super) settings: LeaderSettings,
     pub(super) inbox: Inbox,
     pub(super) clock: Mutex<StampClock>,
+    /// A copy of those in the state, if there are any: asking for it never waits for apply.
+    corrections: Mutex<Option<Arc<Corrections>>>,
     kept_clock: Arc<dyn KeptClock>,
     pub(super) board: Arc<Board>,
     pub(super) workers: Mutex<Workers>,
@@ -133,22 +138,6 @@ impl Shared {
     /// The command that raises it, if all members read more.
     pub(super) fn raise_level(&self) -> Option<Parcel> {
         levels::raise(self.consensus.as_ref(), self.runtime.as_ref(), self.level())
-    }
-
-    /// Learns what to expect of the wall clock.
-    pub(super) fn observe_clock(&self) {
-        let replicated = self.replica.resident().applied.now;
-        self.clock.lock().observe(replicated);
-    }
-
-    /// Keeps trusted time for the next start, when it has moved.
-    pub(super) fn keep_clock(&self) {
-        let moved = self.clock.lock().to_keep();
-        if let Some(zero) = moved {
-            let kept = Arc::clone(&self.kept_clock);
-            self.runtime
-                .spawn_blocking(Box::new(move || kept.keep(zero)));
-        }
     }
 
     fn send<T>(
@@ -194,6 +183,7 @@ impl Leader {
             settings: parts.settings,
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
+            corrections: Mutex::new(None),
             kept_clock: parts.kept_clock,
             board: Arc::new(Board::new(parts.settings.node)),
             workers: Mutex::new(Workers::default()),
@@ -393,17 +383,6 @@ impl Leader {
         clock.stamp()
     }
 
-    /// By what time goes in this office.
-    #[must_use]
-    pub fn clock(&self) -> ClockState {
-        self.shared.clock.lock().state()
-    }
-
-    /// An operator vouches for this node's wall clock as it is now. The office follows within a second.
-    pub fn accept_clock(&self) {
-        self.shared.clock.lock().accept();
-    }
-
     /// Whether this node is in office and has rebuilt.
     #[must_use]
     pub fn in_office(&self) -> bool {
@@ -417,6 +396,8 @@ impl Leader {
         let board = &self.shared.board;
         let behind = usize::try_from(clock.ahead_ms.saturating_neg()).unwrap_or(0);
         board.set(LeaderMetric::ClockBehind, behind);
+        let retiming = self.shared.replica.resident().cluster.retiming;
+        board.set(LeaderMetric::ClockReplanning, usize::from(retiming));
         board.set(LeaderMetric::ClockUnconfirmed, usize::from(!clock.accepted));
         board.list(&self.shared.replica.resident(), now, self.in_office())
     }

@@ -154,6 +154,9 @@ impl Inbox {
 
     /// Drops the effects of entries that the office has read from the state itself, and keeps the messages.
     pub fn forget_effects(&self) {
+        if planted("effects_replayed_twice") {
+            return;
+        }
         let mut state = self.state.lock();
         state.effects.clear();
         state.overflowed = false;
@@ -241,6 +244,15 @@ fn take(state: &mut State) -> Mail {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn effects_that_the_office_has_read_from_the_state_do_not_come_again() {
+        let inbox = Inbox::default();
+        inbox.open();
+        inbox.state.lock().effects.push(Effect::ReviewAdmission);
+        inbox.forget_effects();
+        assert!(inbox.take().effects.is_empty());
+    }
 
     #[test]
     fn a_job_of_an_earlier_term_of_office_tells_the_next_one_nothing() {

@@ -37,6 +37,7 @@ mod office;
 pub mod operations;
 pub mod peer_clocks;
 pub mod proposer;
+mod retiming;
 pub mod rules;
 pub mod sweeps;
 pub mod waiters;

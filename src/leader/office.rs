@@ -150,9 +150,7 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         let ended = hold(&shared, status.term).await;
         match ended {
             Ended::Stopping => return,
-            Ended::Deposed => {
-                tracing::info!(term = status.term, "out of office");
-            }
+            Ended::Deposed => tracing::info!(term = status.term, "out of office"),
             Ended::Unfit(why) => {
                 tracing::error!(term = status.term, "cannot lead: {why}");
                 let _moved = shared.consensus.transfer_leader(None).await;
@@ -171,6 +169,7 @@ async fn hold(shared: &Arc<Shared>, term: u64) -> Ended {
         Ok(()) => match Office::rebuild(shared, term) {
             Ok(mut office) => {
                 shared.in_office.store(true, Ordering::Release);
+                let _ends_with_the_office = crate::retiming::start(shared);
                 let ended = office.lead().await;
                 shared.in_office.store(false, Ordering::Release);
                 office.leave(&ended);

@@ -334,7 +334,12 @@ impl<'a> Making<'a> {
         let expect = Expect::Revision(row.revision);
         if self.row.spec.action == OperationAction::ResumeSchedules {
             let rule = self.rule(row)?;
-            let decision = planner::plan_resume(status, &rule, self.now, CatchUp::None);
+            let decision = planner::plan_resume(
+                status,
+                &rule,
+                self.now.shifted(-status.offset),
+                CatchUp::None,
+            );
             return Some(OperationItem::Resume(ResumeSchedule {
                 tenant,
                 id,
@@ -344,7 +349,7 @@ impl<'a> Making<'a> {
                 steps: decision.steps,
             }));
         }
-        let due_at = status.next.map(|next| next.due_at);
+        let due_at = status.next.map(|next| next.due_at.shifted(status.offset));
         if due_at.is_some_and(|at| at <= self.now && at.plus(DECIDED_WITHIN) > self.now) {
             return None;
         }

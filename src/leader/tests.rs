@@ -60,6 +60,7 @@ fn envelope(command: Command) -> Envelope {
 
 fn submission(queue: &QueueId, due_at: Timestamp, template: JobTemplate) -> Envelope {
     let submit = SubmitExecution {
+        due_offset: None,
         tenant: TenantId::default_tenant(),
         queue: queue.clone(),
         id: None,

@@ -13,6 +13,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{Kind, Revision, ScheduleId, TenantNo};
 use punctual_base::record;
 use punctual_base::time::Timestamp;
+use punctual_base::time::corrections::Corrections;
 
 /// What the whole cluster shares.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +51,10 @@ pub struct ClusterState {
     /// The latest schedules that paused themselves or whose alarm sounded, oldest first: where the overview looks, so that it
     /// needs no scan. They may be well again, or gone.
     pub troubled: Vec<(TenantNo, ScheduleId)>,
+    /// How calendar time follows from log time.
+    pub corrections: Corrections,
+    /// Some schedules or executions may still go by the offset before the latest correction.
+    pub retiming: bool,
 }
 
 impl ClusterState {
@@ -109,6 +114,8 @@ impl Default for ClusterState {
             raised_to: 0,
             id: 0,
             troubled: Vec::new(),
+            corrections: Corrections::default(),
+            retiming: false,
         }
     }
 }

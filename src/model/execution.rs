@@ -15,6 +15,7 @@ use punctual_base::ids::{
     ExecutionId, OperationId, QueueNo, Revision, ScheduleId, TenantNo, WorkerId,
 };
 use punctual_base::limits;
+use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{AttemptOutcome, Cause, ExecutionState, FinalReason};
 
@@ -164,6 +165,8 @@ pub struct Execution {
     pub dependents: Vec<ExecutionId>,
     /// Failures that spent no attempt because a brake was engaged.
     pub spared: u32,
+    /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
+    pub due_offset: Option<i64>,
 }
 
 impl Execution {
@@ -173,6 +176,18 @@ impl Execution {
         self.awaited
             .as_deref()
             .map_or(Verdict::Met, Awaited::verdict)
+    }
+
+    /// Moves a due time that it still waits for, and that was given as a calendar time, to where that is now. Whether it moved.
+    pub fn retime(&mut self, corrections: &Corrections) -> bool {
+        let waits = self.state == ExecutionState::Waiting && self.started_at.is_none();
+        let is_stale = |offset: &i64| waits && *offset != corrections.offset();
+        let Some(offset) = self.due_offset.filter(is_stale) else {
+            return false;
+        };
+        self.due_at = corrections.logged(self.due_at.shifted(-offset));
+        self.due_offset = Some(corrections.offset());
+        true
     }
 
     /// Log time at which `timeouts.total` ends it; `None`: no such bound, or no lease has ended yet.

@@ -21,6 +21,8 @@ pub use punctual_base::vocabulary::SkipReason;
 pub const PAUSED_BY_ITSELF: &str = "schedule";
 /// Most outcomes kept in [`ScheduleStatus::recent`].
 pub const RECENT_MAX: usize = 10;
+/// Bound of [`ScheduleStatus::ran`]; the oldest two are joined, with what lies between them.
+pub const RAN_MAX: usize = 4;
 /// Most specifications kept for `…/generations`.
 pub const GENERATIONS_MAX: u64 = punctual_base::limits::GENERATIONS_KEPT.max;
 
@@ -191,6 +193,11 @@ pub struct ScheduleStatus {
     pub days: BTreeMap<i64, DayTally>,
     /// Log time of the latest success.
     pub succeeded_at: Option<Timestamp>,
+    /// Cursor and planned times are calendar time: log time minus this. The cluster's offset, but for a moment after a correction.
+    pub offset: i64,
+    /// First and last nominal time of each unbroken run of occurrences, ascending; at most [`RAN_MAX`]. They are not created
+    /// again when the cursor has gone back.
+    pub ran: Vec<(Timestamp, Timestamp)>,
 }
 
 /// What became of the executions of a schedule that were due on one day. The ledger forgets successes much sooner.
@@ -220,7 +227,9 @@ impl ScheduleStatus {
     pub fn count_day(&mut self, execution: &Execution, now: Timestamp) {
         let day = self
             .days
-            .entry(DayTally::day_of(execution.due_at.min(now)))
+            .entry(DayTally::day_of(
+                execution.due_at.min(now).shifted(-self.offset),
+            ))
             .or_default();
         let late = execution.started_at.map(|at| at.since(execution.due_at));
         day.worst_lateness = day.worst_lateness.max(late.unwrap_or_default());
@@ -233,8 +242,39 @@ impl ScheduleStatus {
             _ => &mut day.failed,
         };
         *count = count.saturating_add(1);
+        let today = DayTally::day_of(now.shifted(-self.offset));
         self.days
-            .retain(|day, _| DayTally::day_of(now) - day < DayTally::DAYS);
+            .retain(|day, _| (0..DayTally::DAYS).contains(&(today - day)));
+    }
+
+    /// The end of the run in [`ScheduleStatus::ran`] that holds `nominal_at`.
+    #[must_use]
+    pub fn ran_until(&self, nominal_at: Timestamp) -> Option<Timestamp> {
+        let mut runs = self.ran.iter().copied().chain(self.unlisted_run());
+        runs.find(|(first, last)| (*first..=*last).contains(&nominal_at))
+            .map(|(_, last)| last)
+    }
+
+    /// Of a schedule that fired before [`ScheduleStatus::ran`] was kept, everything decided counts as run.
+    #[must_use]
+    pub fn unlisted_run(&self) -> Option<(Timestamp, Timestamp)> {
+        (self.ran.is_empty() && self.created_count > 0).then_some((Timestamp::MIN, self.cursor))
+    }
+
+    /// Adds `nominal_at` to the run that ends at `previous`, or begins one.
+    pub fn note_run(&mut self, previous: Option<Timestamp>, nominal_at: Timestamp) {
+        self.ran.extend(self.unlisted_run());
+        match self.ran.iter_mut().find(|run| Some(run.1) == previous) {
+            Some(run) => run.1 = nominal_at,
+            None => self.ran.push((nominal_at, nominal_at)),
+        }
+        self.ran.sort_unstable();
+        if self.ran.len() > RAN_MAX {
+            let oldest = self.ran.remove(0);
+            if let Some(next) = self.ran.first_mut() {
+                *next = (oldest.0, oldest.1.max(next.1));
+            }
+        }
     }
 
     /// The status of a schedule for which nothing is decided after `cursor` and nothing is planned.
@@ -261,6 +301,8 @@ impl ScheduleStatus {
             alarm: None,
             days: BTreeMap::new(),
             succeeded_at: None,
+            offset: 0,
+            ran: Vec::new(),
         }
     }
 }

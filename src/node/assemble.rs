@@ -2,7 +2,6 @@
 //!
 //! Callers: `node::run`.
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,10 +15,11 @@ use crate::config::{ClockMode, ServeConfig};
 use crate::node::certificates::Certificates;
 use crate::node::clock::ManualClock;
 use crate::node::http_calls::HttpCalls;
+use crate::node::identity::{identify, is_drawn, presence, take_place};
 use crate::node::kept_clock::BootClock;
 use crate::node::resources::{disk_reserve, free_bytes};
 use crate::node::settings::{api_config, leader_settings, members, raft_settings, server_config};
-use crate::node::stop::{Signals, end_process, end_process_refused, raft_hook};
+use crate::node::stop::{Signals, end_process, raft_hook};
 use crate::node::unreadable::Unreadable;
 use crate::node::{DataDir, NodeError, upkeep};
 use punctual_api::access::FirstToken;
@@ -37,9 +37,7 @@ use punctual_leader::clock::{KeptClock, NothingKept};
 use punctual_leader::peer_clocks::MeasuredClocks;
 use punctual_leader::rules::ZoneReleases;
 use punctual_leader::{Leader, LeaderParts};
-use punctual_raft::net::{
-    ListenParts, Presence, Refusals, Standing, TcpTransport, introduce, listen,
-};
+use punctual_raft::net::{ListenParts, Presence, TcpTransport, introduce, listen};
 use punctual_raft::{
     Consensus, Forward, ForwardHandler, NodeParts, PeerHandler, TokioNode, other_voters,
 };
@@ -48,8 +46,6 @@ use punctual_rocks::{RocksMemory, RocksStore};
 use punctual_state::machine::{Applied, Machine};
 use punctual_state::replica::Replica;
 use punctual_store::log::LogStore;
-use punctual_store::log::births::Births;
-use punctual_store::log::identity::Identity;
 use punctual_store::log::remembered::Remembered;
 use punctual_store::log::witness::WAY_BACK;
 use punctual_store::{StateStore, Watched};
@@ -71,6 +67,7 @@ pub(super) async fn serve(
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), Arc::clone(&clock)));
     let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
     let _following = tls.follow(&rt);
+    let config = identify(config, data, &replica, &tls, &rt).await?;
     let raft_rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(raft_handle.clone(), clock));
     let late = Arc::new(LateForwards::default());
     let raft = start_raft(&config, data, &replica, &late, &tls, (raft_rt, raft_handle)).await?;
@@ -196,7 +193,8 @@ fn clock_of(config: &ServeConfig, replica: &Replica) -> Arc<dyn Clock> {
         ClockMode::System => Arc::new(SystemClock),
         ClockMode::Manual => {
             // A data directory that has seen a time goes on from there; the leader adds what only the log knows.
-            let stored = replica.read().now();
+            let state = replica.resident();
+            let stored = state.cluster.corrections.shown(state.applied.now);
             let fresh = stored <= Timestamp::EPOCH;
             let start = if fresh { SystemClock.wall() } else { stored };
             Arc::new(ManualClock::new(start))
@@ -217,6 +215,7 @@ struct Raft {
     node: Arc<TokioNode>,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
+    _replacement: Option<AbortOnDrop>,
 }
 
 async fn start_raft(
@@ -227,11 +226,6 @@ async fn start_raft(
     tls: &Certificates,
     (rt, handle): (Arc<dyn Runtime>, Handle),
 ) -> Result<Raft, NodeError> {
-    let identity = Identity {
-        cluster: config.cluster_name.clone(),
-        node: config.node_id,
-    };
-    identity.claim(data.path())?;
     if config.accept_data_loss {
         accept_loss(config, data, &replica.applied())?;
     }
@@ -251,8 +245,8 @@ async fn start_raft(
         on_stop: raft_hook(data.path().to_owned()),
     };
     let members = members(config);
-    let (join, id) = (config.join, config.node_id);
-    let introduced = match presence.births.is_new() || join {
+    let (join, id) = (config.join || is_drawn(config), config.node_id);
+    let introduced = match presence.births.is_new() || config.join {
         true => introduce(&transport, id, &members),
         false => Box::pin(std::future::ready(())),
     };
@@ -271,6 +265,7 @@ async fn start_raft(
     let node = Arc::new(node);
     let consensus: std::sync::Weak<dyn Consensus> = Arc::downgrade(&node) as _;
     let greetings = presence.get_to_know(&transport, consensus, &rt);
+    let replacement = take_place(config, &node, rt.as_ref());
     let listener = match config.peer_listen {
         Some(address) => Some(listen_for_peers(address, presence, handler, rt)?),
         None => None,
@@ -279,6 +274,7 @@ async fn start_raft(
         node,
         _listener: listener,
         _greetings: greetings.into(),
+        _replacement: replacement,
     })
 }
 
@@ -290,39 +286,6 @@ fn accept_loss(config: &ServeConfig, data: &DataDir, state: &Applied) -> Result<
             "--accept-data-loss is for a node that is alone, and {others} others vote with this one: {WAY_BACK}"
         ))),
     }
-}
-
-fn presence(
-    config: &ServeConfig,
-    data: &DataDir,
-    replica: &Arc<Replica>,
-    tls: &Certificates,
-    rt: &dyn Runtime,
-) -> Result<Presence, NodeError> {
-    let births = Arc::new(Births::open(data.path(), rt.random_u64())?);
-    let (told, known) = (config.clone(), Arc::clone(&births));
-    let state = Arc::clone(replica);
-    let founders: BTreeSet<u64> = match config.join && config.peers.is_empty() {
-        true => BTreeSet::new(),
-        false => members(config).into_keys().collect(),
-    };
-    Ok(Presence {
-        id: config.node_id,
-        cluster: config.cluster_name.clone(),
-        births,
-        secrets: config.peer_secrets.clone(),
-        tls: tls.peers.clone().map(|tls| tls as _),
-        standing: Arc::new(move || {
-            let state = state.resident();
-            Standing {
-                level: state.cluster.level(),
-                cluster_id: state.cluster.id,
-                ..Standing::of(&state.as_applied(), &founders)
-            }
-        }),
-        refusals: Refusals::default(),
-        on_refused: Arc::new(move |why, by| end_process_refused(&told, why, by, known.last_node())),
-    })
 }
 
 fn listen_for_peers(

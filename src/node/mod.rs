@@ -12,6 +12,7 @@ mod certificates;
 mod clock;
 mod data_dir;
 mod http_calls;
+mod identity;
 mod kept_clock;
 mod log_lines;
 mod logging;

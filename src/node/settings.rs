@@ -55,6 +55,7 @@ pub(super) fn raft_settings(config: &ServeConfig) -> RaftSettings {
         snapshot_interval_ms: ms(config.snapshot.interval),
         log_tail_bytes: config.snapshot.log_tail_bytes,
         clock_skew_max_ms: ms(config.max_clock_skew),
+        auto_replace: config.auto_replace,
         ..RaftSettings::default()
     }
 }
@@ -67,6 +68,7 @@ pub(super) fn leader_settings(config: &ServeConfig) -> LeaderSettings {
         clock: ClockBounds {
             skew: config.max_clock_skew.into(),
             leap: config.max_clock_leap.into(),
+            corrects: true,
         },
         ..LeaderSettings::new(config.node_id)
     }

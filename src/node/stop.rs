@@ -78,6 +78,15 @@ pub(super) fn end_process_refused(
     std::process::exit(FAULT_STATUS)
 }
 
+/// Ends the process of a newcomer whose name belongs to `holder`, which runs.
+pub(super) fn end_process_taken(holder: u64) -> ! {
+    tracing::error!(
+        "this node stops: node {holder} has the same node_id and is running. To replace it, stop it first; to add a node, \
+         empty this data directory and join under a node_id that was never used"
+    );
+    std::process::exit(FAULT_STATUS)
+}
+
 /// How a machine whose disk was lost comes back.
 fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
     let old = config.node_id;
@@ -95,7 +104,8 @@ fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
     format!(
         "Node {by} knows node {old} by another data directory than {dir}. A node whose disk was lost must not come back \
          under its number: it has forgotten its votes and what it acknowledged. If the right directory still exists, \
-         start with that one. Otherwise:\n  \
+         start with that one. With a peer_secret and [[peers]], empty {dir} and start again while the other nodes run. \
+         Otherwise:\n  \
          1. punctual --server {server} cluster remove-member {old}\n  \
          2. empty {dir}, and start the node with this in its configuration, without [[peers]]:\n       \
          {file}\n  \

@@ -89,7 +89,10 @@ fn expected(status: &ScheduleStatus, compiled: &Compiled) -> Option<Timestamp> {
     if !status.open.is_empty() {
         return None;
     }
-    let ended = status.recent.last().map(|last| last.finished_at);
+    let ended = status
+        .recent
+        .last()
+        .map(|last| last.finished_at.shifted(-status.offset));
     let from = ended.map_or(status.cursor, |ended| ended.max(status.cursor));
     compiled.next(from).map(|fire| fire.nominal)
 }

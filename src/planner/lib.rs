@@ -1,7 +1,7 @@
 //! What is decided about a schedule's occurrences, and where it goes on. Pure.
 //!
 //! Purpose: the one place that turns (schedule, status, compiled rule, now) into steps and a plan. Callers: the
-//! leader's firing; `api::actions` for create, edit and resume. Nothing here reads a clock or the store.
+//! leader's firing; `api::actions` for create, edit and resume. Nothing here reads a clock or the store. All times are calendar time.
 //! Invariants:
 //! 1. Misfire is judged on the oldest undecided occurrence alone; the policy then takes the whole gap.
 //! 2. The work is bounded by [`STEPS_MAX`] a decision, and by `catch_up_max` in all, not by the gap: neighbours that do not run
@@ -22,6 +22,7 @@
 
 mod after_end;
 mod records;
+mod retiming;
 mod span;
 
 use crate::records::{quiet, run};
@@ -39,6 +40,7 @@ use punctual_model::schedule::{
 };
 
 pub use records::local_ends;
+pub use retiming::plan_retime;
 
 /// Occurrences created by one decision.
 const CREATES_MAX: usize = 60;

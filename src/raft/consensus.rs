@@ -17,6 +17,7 @@ use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use super::clocks;
 use super::message::{Reply, Request};
 use super::node::{RaftNode, Shared};
+use super::replace::{exchange, namesakes};
 use super::runtime::NodeRuntime;
 use super::transport::{Lane, PeerError};
 use super::types::{EntryId, Types};
@@ -24,6 +25,8 @@ use super::{
     BarrierError, Committed, Consensus, ConsensusStatus, Forward, ForwardError, MembershipError,
     NodeAddress, PeerClock, ProposeError,
 };
+use punctual_base::fault::Fault;
+use punctual_store::log::LogRecord;
 
 /// How long a node that is to be added may take to answer.
 const GREET: Duration = Duration::from_secs(3);
@@ -70,7 +73,7 @@ impl<R: NodeRuntime> Shared<R> {
         }
     }
 
-    async fn change(
+    pub(super) async fn change(
         &self,
         change: ChangeMembers<u64, NodeAddress>,
         keep_as_learner: bool,
@@ -128,7 +131,7 @@ fn refusal<R: NodeRuntime>(
 }
 
 /// Refuses voters of which no majority answers now. The change itself could not be decided, and nothing after it.
-async fn check_majority<R: NodeRuntime>(
+pub(super) async fn check_majority<R: NodeRuntime>(
     shared: &Shared<R>,
     voters: &BTreeMap<u64, NodeAddress>,
 ) -> Result<(), MembershipError> {
@@ -150,6 +153,32 @@ async fn check_majority<R: NodeRuntime>(
     )))
 }
 
+pub(super) async fn add_learner<R: NodeRuntime>(
+    shared: &Shared<R>,
+    id: u64,
+    address: NodeAddress,
+) -> Result<(), MembershipError> {
+    let members = shared.status().members;
+    let known = members.learners.get(&id).or(members.voters.get(&id));
+    match known {
+        Some(same) if *same == address => return Ok(()),
+        Some(_) => {
+            let why = format!("node {id} is a member with another address");
+            return Err(MembershipError::Refused(why));
+        }
+        None => {}
+    }
+    // Found out now, and not by a learner that never catches up.
+    if let Err(error) = shared.transport.greet(id, &address, GREET).await {
+        let why = format!(
+            "node {id} cannot be added ({error}); start it empty, with --join and a node_id that was never used"
+        );
+        return Err(MembershipError::Refused(why));
+    }
+    let nodes = BTreeMap::from([(id, address)]);
+    shared.change(ChangeMembers::AddNodes(nodes), true).await
+}
+
 async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), MembershipError> {
     if shared.status().members.joint {
         shared.settle_members().await?;
@@ -168,6 +197,12 @@ async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), Memb
         return Err(MembershipError::NotLeader {
             leader: status.leader,
         });
+    }
+    let old = namesakes(&status.members.voters, id)
+        .next()
+        .map(|(old, _)| *old);
+    if let Some(old) = old {
+        return exchange(shared, old, id).await;
     }
     if held.is_none_or(|held| held < needed) {
         return Err(MembershipError::Behind {
@@ -189,7 +224,10 @@ async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), Memb
     shared.change(change, true).await
 }
 
-async fn remove<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), MembershipError> {
+pub(super) async fn remove<R: NodeRuntime>(
+    shared: &Shared<R>,
+    id: u64,
+) -> Result<(), MembershipError> {
     if shared.status().members.joint {
         shared.settle_members().await?;
     }
@@ -273,6 +311,13 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         self.shared.status()
     }
 
+    fn entries(&self, from: u64, bytes: u64) -> Result<Vec<LogRecord>, Fault> {
+        match self.shared.machine.applied().position {
+            Some(last) if from <= last.index => self.shared.log.read(from, last.index + 1, bytes),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     fn peer_clocks(&self) -> Vec<PeerClock> {
         self.shared.clocks.all()
     }
@@ -292,27 +337,7 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
         address: NodeAddress,
     ) -> BoxFuture<'static, Result<(), MembershipError>> {
         let shared = self.shared.clone();
-        Box::pin(async move {
-            let members = shared.status().members;
-            let known = members.learners.get(&id).or(members.voters.get(&id));
-            match known {
-                Some(same) if *same == address => return Ok(()),
-                Some(_) => {
-                    let why = format!("node {id} is a member with another address");
-                    return Err(MembershipError::Refused(why));
-                }
-                None => {}
-            }
-            // Found out now, and not by a learner that never catches up.
-            if let Err(error) = shared.transport.greet(id, &address, GREET).await {
-                let why = format!(
-                    "node {id} cannot be added ({error}); start it empty, with --join and a node_id that was never used"
-                );
-                return Err(MembershipError::Refused(why));
-            }
-            let nodes = BTreeMap::from([(id, address)]);
-            shared.change(ChangeMembers::AddNodes(nodes), true).await
-        })
+        Box::pin(async move { add_learner(&shared, id, address).await })
     }
 
     fn promote(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>> {

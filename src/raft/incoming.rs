@@ -4,7 +4,7 @@
 //! Callers: [`super::server`](super).
 //! Invariants:
 //! 1. One transfer at a time: a new one drops the last.
-//! 2. Pieces arrive in order, each with a checksum; anything else ends the transfer.
+//! 2. Pieces arrive in order, each with a checksum, the last one perhaps again; anything else ends the transfer.
 //! 3. Memory is one piece; the rest is in the staging place. A transfer that is silent for too long is dropped.
 
 use std::sync::Arc;
@@ -225,11 +225,15 @@ impl<R: NodeRuntime> Incoming<R> {
 }
 
 fn accept(transfer: &mut Transfer, file: usize, offset: u64, bytes: &Bytes) -> Result<(), Fault> {
+    let end = offset.saturating_add(bytes.len() as u64);
+    if (file, end) == (transfer.file, transfer.received) && !bytes.is_empty() {
+        // Its answer was lost.
+        return Ok(());
+    }
     skip_finished(transfer)?;
     let Some((name, len)) = transfer.files.get(transfer.file) else {
         return Err(Fault::corrupt("more pieces than the snapshot has files"));
     };
-    let end = offset.saturating_add(bytes.len() as u64);
     if file != transfer.file || offset != transfer.received || end > *len || bytes.is_empty() {
         return Err(Fault::corrupt(format!(
             "piece of file {file} at {offset} where file {} at {} was due",

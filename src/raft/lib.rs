@@ -26,8 +26,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use punctual_base::fault::Fault;
 use punctual_state::machine::EntryAnswer;
-use punctual_store::log::Position;
+use punctual_store::log::{LogRecord, Position};
 
 mod barrier;
 mod changes;
@@ -46,6 +47,7 @@ mod node;
 mod propose;
 mod reach;
 mod recall;
+mod replace;
 mod runtime;
 mod server;
 mod settings;
@@ -60,6 +62,7 @@ pub use changes::Changes;
 pub use clocks::PeerClock;
 pub use loss::{other_voters, unreadable};
 pub use node::{NodeParts, RaftNode};
+pub use replace::{ANYBODY, drawn_id, name_of};
 pub use runtime::NodeRuntime;
 
 /// A node on the production runtime.
@@ -267,6 +270,14 @@ pub trait Consensus: Send + Sync + 'static {
     /// Resolves to the applied index once it is at least `index`.
     fn applied(&self, index: u64) -> BoxFuture<'static, Result<u64, BarrierError>>;
 
+    /// Applied entries from index `from` on, until they add up to `bytes`; from the first one held if that is purged. Blocks.
+    ///
+    /// # Errors
+    /// Any [`Fault`] of reading.
+    fn entries(&self, _from: u64, _bytes: u64) -> Result<Vec<LogRecord>, Fault> {
+        Ok(Vec::new())
+    }
+
     /// The other members' wall clocks as measured last, by node; the newest at most seconds old when they answer.
     fn peer_clocks(&self) -> Vec<PeerClock>;
 
@@ -277,7 +288,7 @@ pub trait Consensus: Send + Sync + 'static {
         address: NodeAddress,
     ) -> BoxFuture<'static, Result<(), MembershipError>>;
 
-    /// Makes a learner a voter, once it has the log up to what is committed now.
+    /// Makes a learner a voter, once it has the log up to what is committed now. A silent voter of its name leaves in the same change.
     fn promote(&self, id: u64) -> BoxFuture<'static, Result<(), MembershipError>>;
 
     /// Removes a voter or learner, dead or alive. Its id is never used again. Removing an absent one changes nothing.

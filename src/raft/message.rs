@@ -65,6 +65,12 @@ pub(super) enum Request {
     Forward(#[serde(with = "record::shared")] Bytes),
     /// What does your wall clock show, and what can you read?
     Clock,
+    /// The sender wants the place of the voter whose name it has; `auto`: without an operator.
+    Replace {
+        peer: String,
+        api: String,
+        auto: bool,
+    },
 }
 
 /// An answer.
@@ -111,6 +117,8 @@ pub(super) enum Reply {
     },
     /// The node could not answer.
     Failed(String),
+    /// Answer to a newcomer.
+    Replacing(super::replace::Progress),
 }
 
 fn encode(message: &impl Serialize, capacity: usize) -> Bytes {

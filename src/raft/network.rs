@@ -166,6 +166,18 @@ impl<R: NodeRuntime> Client<R> {
         })
     }
 
+    /// If one lost piece ended the transfer, a large image would never cross a link that breaks now and then.
+    async fn send_piece(&self, piece: &Request) -> Result<Reply, Rpc<R>> {
+        let idle = self.settings.snapshot_idle();
+        for _ in 0..self.settings.snapshot_piece_retries {
+            match self.call(self.lane, piece, idle).await {
+                Err(RPCError::Network(_)) => {}
+                answer => return answer,
+            }
+        }
+        self.call(self.lane, piece, idle).await
+    }
+
     async fn send_image(
         &self,
         vote: RaftVoteOf,
@@ -215,7 +227,7 @@ impl<R: NodeRuntime> Client<R> {
                     checksum: xxh3_64(&bytes),
                     bytes: Bytes::from(bytes),
                 };
-                match self.call(self.lane, &chunk, idle).await? {
+                match self.send_piece(&chunk).await? {
                     Reply::Session(same) if same == session && sent > 0 => offset += sent,
                     other => return Err(odd(&other)),
                 }

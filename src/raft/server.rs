@@ -25,6 +25,7 @@ use super::message::{Reply, Request};
 use super::network::failed;
 use super::node::Shared;
 use super::recall;
+use super::replace::{self, Progress};
 use super::runtime::NodeRuntime;
 use super::transport::{Lane, PeerHandler};
 use super::types::{
@@ -141,6 +142,10 @@ async fn answer<R: NodeRuntime>(
         }
         Request::ReadIndex => read_index(shared).await,
         Request::Clock => clock(shared, from),
+        Request::Replace { peer, api, auto } => {
+            let step = replace::step(shared, from, super::NodeAddress { peer, api }, auto).await;
+            Reply::Replacing(step.unwrap_or_else(|why| Progress::Waits(why.to_string())))
+        }
         Request::SnapshotBegin {
             vote,
             last,

@@ -49,6 +49,10 @@ pub struct RaftSettings {
     /// Whether a restarted leader resumes its term without a vote. Loses acknowledged writes when the disk loses
     /// unsynced bytes; only the simulation sets it, to prove that it would notice.
     pub leader_restore: bool,
+    /// Whether a node with an empty disk gets the vote of its name without an operator.
+    pub auto_replace: bool,
+    /// How often a piece of a snapshot is sent again before the transfer begins anew.
+    pub snapshot_piece_retries: u32,
 }
 
 /// Largest proposal.
@@ -75,6 +79,8 @@ impl Default for RaftSettings {
             barrier_ms: 2_000,
             clock_skew_max_ms: 500,
             leader_restore: false,
+            auto_replace: true,
+            snapshot_piece_retries: 2,
         }
     }
 }

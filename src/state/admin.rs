@@ -23,7 +23,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{
-    AdvanceRetention, AdvanceWatermarks, PutSettings, RaiseLevel, TakeOffice,
+    AdvanceRetention, AdvanceWatermarks, CorrectClock, PutSettings, RaiseLevel, TakeOffice,
 };
 use punctual_model::command::outcome::{Effect, Outcome, Refusal, Written};
 use punctual_model::history::ChosenId;
@@ -58,6 +58,24 @@ impl Apply for TakeOffice {
         cluster.office_node = self.node;
         if !planted("election_ends_leases") {
             cluster.took_office_at = now;
+        }
+        Ok(Ok(Outcome::Done))
+    }
+}
+
+impl Apply for CorrectClock {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let now = context.now;
+        let cluster = context.cluster_mut();
+        cluster.retiming = self.offset != cluster.corrections.offset();
+        if cluster.retiming {
+            cluster.corrections.push(now, self.offset);
         }
         Ok(Ok(Outcome::Done))
     }

@@ -149,6 +149,7 @@ pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), F
         if let Some(awaited) = &mut next.awaited {
             awaited.note(&ended.id, ended.state);
         }
+        next.retime(&context.state.cluster.corrections);
         if next.verdict() == Verdict::Met {
             // Lateness and `timeouts.start` count from when it could run.
             next.due_at = next.due_at.max(context.now);

@@ -78,10 +78,20 @@ pub(super) fn create(
     context: &mut Context<'_>,
     new: NewExecution,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
+    create_timed(context, new, None)
+}
+
+/// [`create`] with [`Execution::due_offset`].
+fn create_timed(
+    context: &mut Context<'_>,
+    new: NewExecution,
+    due_offset: Option<i64>,
+) -> Result<Result<ExecutionId, Refusal>, Fault> {
     if let Err(refusal) = room_for(context, new.tenant, Some(new.queue), None) {
         return Ok(Err(refusal));
     }
     let mut execution = assemble(context, new);
+    execution.due_offset = due_offset;
     store_apart(context, &mut execution)?;
     context.feed_execution("created", &execution, execution.cause.as_str());
     dependencies::link(context, &execution)?;
@@ -143,6 +153,7 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         created_at: context.now,
         due_at: new.due_at,
         state: ExecutionState::Waiting,
+        due_offset: None,
         state_since: context.now,
         next_attempt_at: None,
         due_key: None,

@@ -162,7 +162,7 @@ fn tell(
         notify,
         (event, name.as_str(), subject),
         (news, told.left_out),
-        context.now,
+        context.state.cluster.corrections.shown(context.now),
     );
     *told = Told {
         at: Some(context.now),

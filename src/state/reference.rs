@@ -20,6 +20,7 @@ mod observe;
 mod operations;
 mod overlaps;
 mod replays;
+mod retiming;
 mod retries;
 mod schedules;
 mod tenant_deletion;
@@ -269,6 +270,7 @@ impl Model {
                 ScheduleCommand::Delete(c) => self.delete_schedule(c),
                 ScheduleCommand::Pause(c) => self.pause(c),
                 ScheduleCommand::Resume(c) => self.resume(c),
+                ScheduleCommand::Retime(c) => self.retime(c),
                 ScheduleCommand::Trigger(c) => self.trigger(c),
                 ScheduleCommand::Fire(c) => self.fire(c),
                 ScheduleCommand::Remove(c) => self.remove(c),

@@ -4,12 +4,14 @@
 //! Invariants:
 //! 1. A schedule has one entry in the due index, or none: active with a future → its next occurrence; paused with an
 //!    end → that end; completed → its removal. `due_key` is that entry. `next` is `Some` only for an active one.
-//! 2. The cursor never goes back, and no plan leads behind it: an occurrence is decided by one entry only.
+//! 2. The cursor never goes back, and no plan leads behind it: an occurrence is decided by one entry only. The exception is a
+//!    clock that is set back (`retiming`); what ran is not created again then.
 //! 3. An active schedule without a future completes in the entry that ends its last open execution.
 
 mod pausing;
 mod put;
 mod removal;
+mod retiming;
 
 pub(super) use pausing::pause_itself;
 
@@ -97,7 +99,10 @@ pub(super) fn disarm(context: &mut Context<'_>, schedule: &Schedule, status: &mu
 /// Puts the entry that the schedule's state calls for into the due index. The former one is out.
 pub(super) fn arm(context: &mut Context<'_>, schedule: &Schedule, status: &mut ScheduleStatus) {
     let (kind, at) = match &status.state {
-        ScheduleState::Active => (DueKind::Occurrence, status.next.map(|next| next.due_at)),
+        ScheduleState::Active => (
+            DueKind::Occurrence,
+            status.next.map(|next| next.due_at.shifted(status.offset)),
+        ),
         ScheduleState::Paused(pause) => (DueKind::PauseEnd, pause.until),
         ScheduleState::Completed { at } => {
             (DueKind::Removal, Some(at.plus(schedule.spec.keep_for)))
@@ -161,6 +166,7 @@ pub(super) fn after_end(
     // Nominal times only grow, even when the last one lies ahead of now.
     let nominal_at = context
         .now
+        .shifted(-status.offset)
         .plus(delay)
         .max(earliest)
         .max(status.cursor.plus(Millis(1)));

@@ -390,6 +390,7 @@ pub(crate) fn template() -> JobTemplate {
 /// A submission to queue and tenant `default` with [`template`].
 pub(crate) fn submission(due_at: Timestamp) -> SubmitExecution {
     SubmitExecution {
+        due_offset: None,
         tenant: TenantId::default_tenant(),
         queue: QueueId::default_queue(),
         id: None,

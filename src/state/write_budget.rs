@@ -202,6 +202,7 @@ fn dead_letters(measured: &mut Measured) {
     world.report("w", &granted.lease, fail());
     let at = |due_at| {
         execution(ExecutionCommand::Reschedule(RescheduleExecution {
+            due_offset: None,
             tenant: tenant.clone(),
             id: id.clone(),
             due_at,

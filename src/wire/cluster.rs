@@ -9,13 +9,13 @@ use crate::{Instant, Paused, Span};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Cluster {
-    /// `node_id` of the node that answered.
+    /// Id of the node that answered.
     pub node: u64,
     /// Version of its program.
     pub version: String,
     /// What the cluster may use: rises by itself once every member reads a higher level, and never falls.
     pub feature_level: u16,
-    /// `node_id` of the leader, as far as the node knows.
+    /// Id of the leader, as far as the node knows.
     pub leader: Option<u64>,
     /// Raft term: grows with every election.
     pub term: u64,
@@ -60,6 +60,12 @@ pub struct LeaderClock {
     pub confirmed: bool,
     /// Milliseconds by which the leader's wall clock is ahead of the cluster's time; negative: behind.
     pub ahead_ms: i64,
+    /// When the cluster last followed a clock that was set by more than `max_clock_leap`; `null`: never.
+    pub corrected_at: Option<Instant>,
+    /// The sum of all such corrections, in milliseconds; negative: set back.
+    pub corrected_ms: i64,
+    /// Schedules and due times are still being planned anew after the last one.
+    pub replanning: bool,
 }
 
 /// Totals over all tenants and queues.
@@ -91,8 +97,10 @@ pub struct Figure {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Member {
-    /// Its `node_id`.
+    /// Its id: its `node_id`, or the number that it drew when it replaced a lost disk.
     pub node: u64,
+    /// The `node_id` in its configuration.
+    pub name: u64,
     /// Host and port of its peer listener.
     pub peer: String,
     /// Base URL of its API.
@@ -130,7 +138,7 @@ pub struct AddMember {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TransferLeadership {
-    /// `node_id` of the voter that shall lead; `null`: the most advanced one.
+    /// Id of the voter that shall lead; `null`: the most advanced one.
     pub to: Option<u64>,
 }
 

@@ -18,9 +18,10 @@ use punctual_base::time::{Millis, Timestamp, duration, instant};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(pub Timestamp);
 
+/// On a server, from log time. What is calendar time already (a nominal time, a rule's bounds) is `Instant(at)`.
 impl From<Timestamp> for Instant {
     fn from(at: Timestamp) -> Self {
-        Self(at)
+        Self(at.shown())
     }
 }
 

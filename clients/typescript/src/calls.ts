@@ -333,13 +333,13 @@ export interface Cluster {
   joint: boolean;
   /** Last index in this node's log. */
   last_log_index: number | null;
-  /** `node_id` of the leader, as far as the node knows. */
+  /** Id of the leader, as far as the node knows. */
   leader: number | null;
   /** Time of the replicated state on this node; `null` until somebody uses the cluster. */
   log_time: Instant | null;
   /** Everybody who belongs to it. */
   members: Member[];
-  /** `node_id` of the node that answered. */
+  /** Id of the node that answered. */
   node: number;
   /** The cluster's pause. */
   paused: Paused | null;
@@ -904,6 +904,12 @@ export interface LeaderClock {
    * ordinary speed.
    */
   confirmed: boolean;
+  /** When the cluster last followed a clock that was set by more than `max_clock_leap`; `null`: never. */
+  corrected_at: Instant | null;
+  /** The sum of all such corrections, in milliseconds; negative: set back. */
+  corrected_ms: number;
+  /** Schedules and due times are still being planned anew after the last one. */
+  replanning: boolean;
 }
 
 /** A granted lease with what its worker is told. */
@@ -1014,7 +1020,9 @@ export interface Member {
   feature_level: number | null;
   /** It leads, as far as the answering node knows. */
   leader: boolean;
-  /** Its `node_id`. */
+  /** The `node_id` in its configuration. */
+  name: number;
+  /** Its id: its `node_id`, or the number that it drew when it replaced a lost disk. */
   node: number;
   /** Host and port of its peer listener. */
   peer: string;
@@ -2183,7 +2191,7 @@ export interface Totals {
 
 /** Body of `:transfer-leadership`: which node shall lead. */
 export interface TransferLeadership {
-  /** `node_id` of the voter that shall lead; `null`: the most advanced one. */
+  /** Id of the voter that shall lead; `null`: the most advanced one. */
   to?: number | null;
 }
 

@@ -3,8 +3,11 @@
 //! Purpose: the guards against them promise something only while the other nodes are well, so they take the place of the drawn
 //! faults. The seed still decides whom they hit, when, and everything else. Callers: [`super::run`].
 
+mod newcomers;
+
 use std::time::Duration;
 
+use punctual_raft::Consensus;
 use rand::RngExt;
 use tokio::time::sleep;
 
@@ -23,6 +26,17 @@ pub enum Ill {
     OldCopy,
     /// The leader dies while the others' clocks are days ahead, each differently. Time must not follow them.
     SkewedElection,
+    /// All clocks are set back by two hours, and forward again in the end. Time must keep its speed.
+    ClocksSetBack,
+    /// An empty node asks for the name of a living one, and must be refused. Then that one loses its disk, and another empty one
+    /// must get its vote, although a leader crashes on the way.
+    LostDisk,
+    /// A stranger sends requests with drawn terms and positions, whole or cut. No node may stop, no term leap.
+    HostilePeer,
+    /// For some seconds no disk takes a write.
+    FullDisks,
+    /// Background reads deliver up to three seconds after they have read, while the leader changes again and again.
+    LateReads,
 }
 
 pub(super) async fn strike(world: &World, ill: Ill) {
@@ -52,6 +66,16 @@ pub(super) async fn strike(world: &World, ill: Ill) {
             });
             world.start(node).await;
         }
+        Ill::ClocksSetBack => {
+            for node in world.running() {
+                with_slot(world, node, |slot| slot.clock.jump(-7_200_000));
+            }
+            return sleep(Duration::from_secs(25)).await;
+        }
+        Ill::LostDisk => return newcomers::replace(world, node, &mut rng).await,
+        Ill::HostilePeer => return newcomers::harass(world, &mut rng).await,
+        Ill::FullDisks => return fill_disks(world).await,
+        Ill::LateReads => return change_leaders(world).await,
         Ill::SkewedElection => {
             world.crash(world.leader().unwrap_or(node));
             for (days, node) in (1..).zip(world.running()) {
@@ -66,6 +90,28 @@ pub(super) async fn strike(world: &World, ill: Ill) {
             .observer()
             .violation(format!("node {node} goes on after {ill:?}"));
         world.destroy(node);
+    }
+}
+
+async fn fill_disks(world: &World) {
+    for _ in 0..200 {
+        for node in world.running() {
+            with_slot(world, node, |slot| {
+                slot.may_stop = true;
+                slot.disk.fail_next();
+            });
+        }
+        sleep(Duration::from_millis(25)).await;
+    }
+    acknowledge(world, 20).await;
+}
+
+async fn change_leaders(world: &World) {
+    for _ in 0..15 {
+        if let Some(raft) = world.leader().and_then(|id| world.raft(id)) {
+            raft.transfer_leader(None).await;
+        }
+        sleep(Duration::from_millis(700)).await;
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use punctual_raft::{Changes, Lane, NodeAddress, PeerError, PeerHandler, PeerTransport};
+use punctual_raft::{ANYBODY, Changes, Lane, NodeAddress, PeerError, PeerHandler, PeerTransport};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::sync::oneshot;
@@ -211,7 +211,7 @@ impl SimNetwork {
         }
     }
 
-    fn handler(&self, node: u64) -> Option<(Scope, Arc<dyn PeerHandler>)> {
+    pub(super) fn handler(&self, node: u64) -> Option<(Scope, Arc<dyn PeerHandler>)> {
         self.inner.lock().handlers.get(&node).cloned()
     }
 }
@@ -288,12 +288,20 @@ impl PeerTransport for Endpoint {
     fn call(
         &self,
         to: u64,
-        _address: &NodeAddress,
+        address: &NodeAddress,
         lane: Lane,
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
         let (network, from) = (self.network.clone(), self.scope.node);
+        let to = match to {
+            ANYBODY => address
+                .peer
+                .trim_start_matches("node-")
+                .parse()
+                .unwrap_or(to),
+            _ => to,
+        };
         Box::pin(async move {
             let (tx, rx) = oneshot::channel();
             // The message is on the wire once sent: it travels in the harness's scope, whatever becomes of its sender.

@@ -93,6 +93,7 @@ impl Options {
             append_entries_max: if rng.random() { 64 } else { 4 },
             barrier_ms: 2_000,
             leader_restore: over.leader_restore,
+            snapshot_piece_retries: if over.ill.is_some() { 2 } else { 0 },
             ..RaftSettings::default()
         };
         let loss = if rng.random() {

@@ -341,6 +341,8 @@ pub struct NodeRt {
     pub scope: Scope,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
+    /// Some background reads deliver long after they have read.
+    pub reads_late: bool,
 }
 
 impl Runtime for NodeRt {
@@ -352,6 +354,22 @@ impl Runtime for NodeRt {
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         work();
+    }
+
+    fn deliver(&self, hand_over: Box<dyn FnOnce() + Send>) {
+        if !self.reads_late {
+            return hand_over();
+        }
+        let most = if self.random_u64().is_multiple_of(40) {
+            3_000
+        } else {
+            20
+        };
+        let late = std::time::Duration::from_millis(self.random_u64() % most);
+        drop(spawn_in(self.scope, async move {
+            tokio::time::sleep(late).await;
+            hand_over();
+        }));
     }
 
     fn clock(&self) -> Arc<dyn Clock> {

@@ -330,7 +330,12 @@ impl World {
         begin_life(scope);
         self.inner.trace.event("start", id, &[scope.life]);
         let clock: Arc<dyn Clock> = Arc::new(clock);
-        let rt: Arc<dyn Runtime> = Arc::new(NodeRt { scope, clock });
+        let reads_late = self.options().ill == Some(super::ills::Ill::LateReads);
+        let rt: Arc<dyn Runtime> = Arc::new(NodeRt {
+            scope,
+            clock,
+            reads_late,
+        });
         let context = NodeContext {
             scope,
             world: self.clone(),

@@ -8,7 +8,7 @@
 //! 3. A completion is accepted under one token only; a stale one is refused.
 //! 4. An acknowledged submission exists in the end and is final once the workers had time.
 //! 5. Every node's whole state is sound (`store verify`) and equal to the others'; so are its digests on the way.
-//! 6. Under an ill, replicated time, by which everything fires and is removed, does not leap ahead of the true time.
+//! 6. Under an ill, replicated time, by which everything fires and is removed, neither leaps ahead of the true time nor falls behind.
 
 mod clients;
 mod witness;
@@ -133,7 +133,8 @@ impl Workload for SchedulerWorkload {
             let (Some(raft), Some(replica)) = (node.raft(), replica) else {
                 return std::future::pending().await;
             };
-            let settings = LeaderSettings::new(node.scope.node);
+            let mut settings = LeaderSettings::new(node.scope.node);
+            settings.clock.corrects = node.world.options().ill.is_some();
             let consensus: Arc<dyn Consensus> = Arc::new(raft);
             let peers =
                 MeasuredClocks::new(Arc::clone(&consensus), node.rt.clock(), settings.clock.skew);
@@ -257,7 +258,14 @@ fn uncounted(replica: &Replica, promises: &Promises) -> Vec<String> {
         match Compiled::new(&schedule.spec.rule, &ZoneData::bundled(), &identity) {
             Ok(rule) => {
                 let upto = status.cursor.plus(Millis(1));
-                let all = |cursor: &Timestamp| rule.count(cursor.plus(Millis(1)), upto, 1 << 40).n;
+                let all = |cursor: &Timestamp| {
+                    rule.count(
+                        cursor.shifted(-status.offset).plus(Millis(1)),
+                        upto,
+                        1 << 40,
+                    )
+                    .n
+                };
                 let skipped: u64 = status.skipped.values().sum();
                 let decided = status.created_count + skipped;
                 // An answer may have been lost, so any of the plans may be the one that counts.
@@ -293,6 +301,10 @@ fn unchained(replica: &Replica) -> Option<String> {
             "{CHAINED}: {open} open, {ended} ended, of {}",
             status.created_count
         ));
+    }
+    if replica.resident().cluster.corrections.latest().is_some() {
+        // Its ends and its nominal times are on different clocks then.
+        return None;
     }
     let mut links = status.recent.windows(2);
     let broken = links.find(|link| {

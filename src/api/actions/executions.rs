@@ -38,8 +38,10 @@ impl Api {
             None => 0,
         };
         let mut issues = Issues::default();
+        let due_offset = body.due_at.and_then(|_| self.due_offset());
         let command = submission(&mut issues, at, body, tenant, now);
         let mut command = issues.finish_with(command)?;
+        command.due_offset = due_offset;
         call.reaches_queue(&command.queue)?;
         if let Some(notify) = &command.template.notify {
             call.reaches_queue(&notify.queue)?;
@@ -157,12 +159,18 @@ impl Api {
         self.carry_or_refuse(call, purpose, command).await
     }
 
+    /// What marks a due time as a calendar time, once every member reads that.
+    pub(crate) fn due_offset(&self) -> Option<i64> {
+        let cluster = &self.replica.resident().cluster;
+        (cluster.level() >= 2).then(|| cluster.corrections.offset())
+    }
+
     /// Changes when an execution may run; `due_at`: `None` is at once.
     pub(crate) async fn reschedule_execution(
         self: &Arc<Self>,
         call: &Call,
         (tenant, id): (TenantId, ExecutionId),
-        due_at: Option<Timestamp>,
+        (due_at, due_offset): (Option<Timestamp>, Option<i64>),
         purpose: &Purpose,
     ) -> Result<Done, Error> {
         let expect = call.expect(None)?;
@@ -171,6 +179,7 @@ impl Api {
             id,
             due_at,
             expect,
+            due_offset,
         });
         let command = Command::Execution(command);
         self.carry_or_refuse(call, purpose, command).await

@@ -48,14 +48,14 @@ impl Api {
         let expect = call.expect(None)?;
         let target = (tenant.clone(), id.clone());
         let pause = || {
-            let now = self.leader.now();
+            let now = self.leader.now().shown();
             match until.filter(|until| *until <= now) {
                 Some(until) => Err(in_the_past("/until", until, now)),
                 None => Ok(ScheduleCommand::Pause(PauseSchedule {
                     tenant,
                     id,
                     expect,
-                    until,
+                    until: until.map(Timestamp::logged),
                 })),
             }
         };
@@ -76,7 +76,7 @@ impl Api {
         }
         let command = Command::Schedule(command()?);
         let (no, present) = self.present(call, &tenant, &id)?;
-        let now = self.leader.now();
+        let now = self.leader.now().shown();
         if present.is_some_and(|(_, status)| Self::is_due(call, &status, now)) {
             self.leader.settle(no, id).await?;
         }
@@ -102,7 +102,7 @@ impl Api {
             let compiled = self.compiled(&tenant, &row)?;
             let decision = match status.state {
                 ScheduleState::Paused(_) => {
-                    planner::plan_resume(&status, &compiled, self.leader.now(), catch_up)
+                    planner::plan_resume(&status, &compiled, self.leader.now().shown(), catch_up)
                 }
                 _ => Decision {
                     steps: Vec::new(),

@@ -119,7 +119,7 @@ impl Api {
                 "there is a schedule of this name in a queue that the token does not reach";
             return Err(Error::new(Code::QueueNotAllowed, detail));
         }
-        let now = self.leader.now();
+        let now = self.leader.now().shown();
         let body = match &put.body {
             Body::Whole(body) => wire::Schedule::clone(body),
             Body::Patched(patch) => {
@@ -320,8 +320,8 @@ pub fn upcoming(
     let mut out = Vec::new();
     while let Some(planned) = next.filter(|_| out.len() < count) {
         out.push(wire::NextOccurrence {
-            nominal_at: planned.nominal_at.into(),
-            due_at: planned.due_at.into(),
+            nominal_at: wire::Instant(planned.nominal_at),
+            due_at: wire::Instant(planned.due_at),
             local: compiled.local(planned.nominal_at),
         });
         next = match compiled.after_end() {

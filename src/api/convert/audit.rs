@@ -71,7 +71,8 @@ pub fn audit_out(audited: &Audited) -> wire::AuditRecord {
 #[must_use]
 pub fn link_out(checked: Checked) -> wire::AuditLink {
     let record = |record: AuditRecord| wire::LinkedRecord {
-        at: record.at.into(),
+        // Log time, as it was hashed.
+        at: wire::Instant(record.at),
         actor: record.actor.as_str().to_owned(),
         action: record.action,
         target: record.target,

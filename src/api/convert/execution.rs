@@ -71,6 +71,7 @@ pub fn submission(
         },
         template: template?,
         due_at,
+        due_offset: None,
         unique,
         traceparent: None,
         fingerprint: 0,
@@ -129,12 +130,13 @@ fn due_at(
         return now;
     };
     let reject = wire.past == Some(wire::PastPolicy::Reject);
+    let now = now.shown();
     if reject && due_at.0 < now {
         let detail =
             format!("{due_at} is in the past: it is {now} now, and \"past\" is \"reject\"");
         issues.add(&at.key("due_at"), "in_the_past", detail);
     }
-    due_at.0
+    due_at.0.logged()
 }
 
 /// What an answer needs beside the rows.
@@ -213,7 +215,7 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> wire::
         state,
         state_since: Some(row.state_since.into()),
         waiting_for: shown.waiting_for.clone(),
-        nominal_at: occurrence.and_then(|o| o.nominal_at).map(Into::into),
+        nominal_at: occurrence.and_then(|o| o.nominal_at).map(wire::Instant),
         due_at: Some(row.due_at.into()),
         created_at: Some(row.created_at.into()),
         started_at: row.started_at.map(Into::into),

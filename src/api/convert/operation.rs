@@ -181,8 +181,8 @@ pub fn selection(
         kind: kind.flatten().map(|name| name.to_string()),
         label: filter.label.as_deref().map(label_of),
         group: group.and_then(Result::ok),
-        due_from: filter.due_from.map(|at| at.0),
-        due_to: filter.due_to.map(|at| at.0),
+        due_from: filter.due_from.map(|at| at.0.logged()),
+        due_to: filter.due_to.map(|at| at.0.logged()),
         operation: operation.and_then(Result::ok),
     })
 }
@@ -231,8 +231,8 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
         tenant: tenant.to_string(),
         action: spec.action,
         filter: filter_out(&spec.selection),
-        from: spec.range.map(|range| range.from.into()),
-        to: spec.range.map(|range| range.to.into()),
+        from: spec.range.map(|range| wire::Instant(range.from)),
+        to: spec.range.map(|range| wire::Instant(range.to)),
         rate: spec.rate,
         ramp: (spec.ramp > Millis::ZERO).then(|| spec.ramp.into()),
         set: spec.changes.as_ref().map(changes_out),

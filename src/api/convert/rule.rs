@@ -205,8 +205,8 @@ pub fn rule_out(model: &RuleSpec) -> wire::Rule {
         day_match: model.day_match,
         dst_gap: Some(model.dst_gap),
         dst_overlap: Some(model.dst_overlap),
-        start_at: model.start_at.map(Into::into),
-        end_at: model.end_at.map(Into::into),
+        start_at: model.start_at.map(wire::Instant),
+        end_at: model.end_at.map(wire::Instant),
         max_occurrences: model.max_occurrences,
         jitter: Some(model.jitter.into()),
         calendars: Some(model.calendars.clone()),
@@ -224,7 +224,7 @@ pub fn rule_out(model: &RuleSpec) -> wire::Rule {
         When::Cron(text) => out.cron = Some(text.clone()),
         When::Every { every, anchor } => {
             out.every = Some((*every).into());
-            out.anchor = Some((*anchor).into());
+            out.anchor = Some(wire::Instant(*anchor));
         }
         When::AfterEnd(delay) => out.after_end = Some((*delay).into()),
         When::Rrule(text) => out.rrule = Some(text.clone()),
@@ -254,8 +254,8 @@ pub fn preview_out(preview: calendar::Preview) -> wire::PreviewResult {
             .occurrences
             .into_iter()
             .map(|o| wire::PreviewedOccurrence {
-                nominal_at: o.nominal_at.into(),
-                due_at: o.due_at.into(),
+                nominal_at: wire::Instant(o.nominal_at),
+                due_at: wire::Instant(o.due_at),
                 local: o.local,
                 reason: o.reason.as_str().to_owned(),
             })
@@ -275,7 +275,7 @@ pub fn preview_out(preview: calendar::Preview) -> wire::PreviewResult {
             .zone_changes
             .into_iter()
             .map(|c| wire::ZoneChange {
-                at: c.at.into(),
+                at: wire::Instant(c.at),
                 from: c.from,
                 to: c.to,
             })

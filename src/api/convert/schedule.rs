@@ -295,8 +295,8 @@ fn status_out(
         paused: pause,
         completed_at: completed_at.map(Into::into),
         next: status.next.map(|p| wire::NextOccurrence {
-            nominal_at: p.nominal_at.into(),
-            due_at: p.due_at.into(),
+            nominal_at: wire::Instant(p.nominal_at),
+            due_at: wire::Instant(p.due_at),
             local: local.unwrap_or_default(),
         }),
         last: recent.first().cloned(),
@@ -324,7 +324,7 @@ fn status_out(
 
 fn outcome_out(outcome: &RecentOutcome) -> wire::LastOutcome {
     wire::LastOutcome {
-        nominal_at: outcome.nominal_at.map(Into::into),
+        nominal_at: outcome.nominal_at.map(wire::Instant),
         execution_id: outcome.execution.to_string(),
         state: outcome.state,
         finished_at: Some(outcome.finished_at.into()),
@@ -348,7 +348,7 @@ pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> wire::Occur
     let is_manual = cause == Cause::Triggered;
     wire::OccurrenceRecord {
         kind: wire::OccurrenceKind::Execution,
-        nominal_at: (!is_manual).then(|| at.into()),
+        nominal_at: (!is_manual).then_some(wire::Instant(at)),
         triggered_at: is_manual.then(|| at.into()),
         count: 1,
         incarnation: Some(incarnation),
@@ -386,8 +386,8 @@ fn skipped_out(incarnation: u64, record: &SkipRecord) -> wire::OccurrenceRecord 
     let ends = record.local.as_deref().map(local_ends);
     wire::OccurrenceRecord {
         kind: wire::OccurrenceKind::Skipped,
-        nominal_at: Some(record.from.into()),
-        to: Some(record.to.into()),
+        nominal_at: Some(wire::Instant(record.from)),
+        to: Some(wire::Instant(record.to)),
         count: record.count,
         at_least: record.at_least,
         incarnation: Some(incarnation),

@@ -46,8 +46,8 @@ impl Sight<'_> {
             return open("due");
         }
         let detail = match execution.next_attempt_at {
-            None => format!("it is due at {next}"),
-            Some(_) => format!("its worker gave it back until {next}"),
+            None => format!("it is due at {}", next.shown()),
+            Some(_) => format!("its worker gave it back until {}", next.shown()),
         };
         shut_until("due", detail, next)
     }
@@ -166,9 +166,10 @@ fn backoff(execution: &Execution, now: Timestamp) -> wire::ExplainedGate {
         return open("backoff");
     }
     let detail = format!(
-        "attempt {} of {} did not succeed; the next one may begin at {next}",
+        "attempt {} of {} did not succeed; the next one may begin at {}",
         execution.attempts.last().map_or(0, |last| last.attempt),
-        execution.template.retry.max_attempts
+        execution.template.retry.max_attempts,
+        next.shown()
     );
     wire::ExplainedGate {
         since: Some(execution.state_since.into()),
@@ -189,7 +190,7 @@ pub(crate) fn explain_execution(
     let since = Some(found.execution().state_since);
     let execution = match &found {
         Found::Final(done) => {
-            let (ended, why) = (done.finished_at, done.reason.as_str());
+            let (ended, why) = (done.finished_at.shown(), done.reason.as_str());
             let unmet = after(&done.execution)
                 .detail
                 .filter(|_| done.execution.verdict() == Verdict::Unmet);
@@ -200,7 +201,7 @@ pub(crate) fn explain_execution(
             return Ok(sight.answer((state, Some(ended)), Vec::new(), &sentence));
         }
         Found::Open(_, Some(lease)) => {
-            let (worker, since, attempt) = (&lease.worker, lease.granted_at, lease.attempt);
+            let (worker, since, attempt) = (&lease.worker, lease.granted_at.shown(), lease.attempt);
             let sentence =
                 format!("worker {worker} has had it since {since}, as attempt {attempt}");
             return Ok(sight.answer((state, Some(since)), Vec::new(), &sentence));

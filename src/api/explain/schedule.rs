@@ -42,7 +42,7 @@ impl Sight<'_> {
         // What is due during these pauses is skipped, not kept.
         let pauses = [Gate::ClusterPause, Gate::TenantPause];
         gates.extend(self.looked_at(&pauses, subject));
-        gates.push(due_gate(status, self.now));
+        gates.push(due_gate(status, self.now.shown()));
         gates.push(overlap_gate(schedule, status));
         let queue = Some(schedule.queue);
         let room = quotas::room_for(&self.reader, schedule.tenant, queue, None);
@@ -58,7 +58,7 @@ fn due_gate(status: &ScheduleStatus, now: Timestamp) -> wire::ExplainedGate {
     match status.next {
         Some(next) if next.due_at > now => {
             let detail = format!("its next occurrence is due at {}", next.due_at);
-            shut_until("due", detail, next.due_at)
+            shut_until("due", detail, next.due_at.logged())
         }
         None if status.state == ScheduleState::Active => {
             let open = status.open.iter().take(BLOCKERS_SHOWN);

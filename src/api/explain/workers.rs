@@ -116,7 +116,7 @@ impl<'a> Crew<'a> {
             return None;
         }
         let busy = takers.iter().filter(|w| w.leased > 0).count();
-        let last = takers.iter().map(|w| w.last_seen_at).max();
+        let last = takers.iter().map(|w| w.last_seen_at.shown()).max();
         Some(match (busy, last) {
             (0, Some(at)) => {
                 format!("no worker that takes it asks for work now; the last one did at {at}")

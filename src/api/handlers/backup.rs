@@ -1,4 +1,4 @@
-//! The call that sends a backup.
+//! The calls that send a backup, and the log that leads to it.
 //!
 //! Purpose: the whole state at one entry, from any node, while work goes on. Callers: the table of calls.
 //! Invariants:
@@ -22,6 +22,7 @@ use crate::routes::{Route, handler};
 use punctual_base::fault::Fault;
 use punctual_base::rt::blocking;
 use punctual_base::time::Millis;
+use punctual_base::{limits, record};
 use punctual_state::backup::archive::Packing;
 use punctual_state::backup::manifest::Manifest;
 use punctual_state::replica::token_of;
@@ -37,6 +38,8 @@ const LEAST_TIME: Duration = Duration::from_secs(60);
 /// When to ask again while others are on their way.
 const PAUSE: Millis = Millis::secs(30);
 const TAR: &str = "application/x-tar";
+const BYTES: &str = "application/octet-stream";
+const LOG_PAGE: u64 = 1 << 20;
 
 /// The rows.
 #[must_use]
@@ -52,6 +55,12 @@ pub fn routes() -> Vec<Route> {
             .needs(Right::Administer)
             .gives_bare(200, "The backup.", TAR)
             .refuses(&[Code::TooManyRequests]),
+        Route::new("GET", "/v1/cluster/log", "getLog", handler!(log))
+            .says("cluster", "Entries of this node's log in its own format, payloads included, about 1 MiB a call. For `punctual store verify --peer`.")
+            .reads()
+            .param("from_index", "integer", "The first entry; the oldest one that is kept if this one is not.")
+            .needs(Right::Administer)
+            .gives_bare(200, "The entries.", BYTES),
     ]
 }
 
@@ -83,6 +92,18 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::pieces(TAR, Pieces::new(Some(total), source)).at_index(index))
 }
 
+async fn log(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let from = call
+        .number("from_index", &limits::LIMIT_VALUE)?
+        .unwrap_or(0);
+    let entries = api
+        .long_read(move |api| Ok(api.consensus.entries(from, LOG_PAGE)?))
+        .await?;
+    let mut bytes = Vec::new();
+    record::encode(&entries, &mut bytes).map_err(|error| Fault::invariant(error.to_string()))?;
+    Ok(Reply::raw(200, BYTES, Bytes::from(bytes)))
+}
+
 fn pack(api: &Api) -> Result<Packing, Fault> {
     let checkpoint = api.replica.store().checkpoint()?;
     let state = Resident::load(checkpoint.view()?.as_ref())?;
@@ -90,7 +111,7 @@ fn pack(api: &Api) -> Result<Packing, Fault> {
         cluster: api.config.cluster.clone(),
         cluster_id: state.cluster.id,
         index: token_of(&state),
-        log_time: state.applied.now,
+        log_time: state.applied.now.shown(),
         taken_at: api.runtime.clock().wall(),
         version: api.config.version.to_owned(),
         level: state.cluster.level(),

@@ -144,6 +144,7 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> 
     };
     let one = |id: u64, address: &NodeAddress, voter: bool| wire::Member {
         node: id,
+        name: punctual_raft::name_of(id),
         peer: address.peer.clone(),
         api: address.api.clone(),
         voter,
@@ -165,11 +166,18 @@ pub(super) fn members(api: &Api, status: &ConsensusStatus) -> Vec<wire::Member> 
     voters.chain(learners).collect()
 }
 
-fn clock(api: &Api) -> wire::LeaderClock {
+pub(super) fn clock(api: &Api) -> wire::LeaderClock {
     let state = api.leader.clock();
+    let cluster = &api.replica.resident().cluster;
+    let corrections = &cluster.corrections;
     wire::LeaderClock {
         confirmed: state.accepted,
         ahead_ms: state.ahead_ms,
+        corrected_at: corrections
+            .latest()
+            .map(|at| wire::Instant(corrections.shown(at))),
+        corrected_ms: -corrections.offset(),
+        replanning: cluster.retiming,
     }
 }
 

@@ -55,7 +55,7 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let until = clock.wall().plus(by);
     if call.rehearsal.is_some() {
-        let now = until.into();
+        let now = wire::Instant(until);
         return Reply::json(200, &wire::ClockNow { now, left_ms: 0 });
     }
     // What became due is there when the caller looks. Without a leader, or with more due than fits into the wait, the
@@ -66,11 +66,11 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
     } else {
         clock.move_to(until);
-        let _late = tokio::time::timeout(CATCH_UP, api.leader.caught_up(until)).await;
+        let _late = tokio::time::timeout(CATCH_UP, api.leader.caught_up(until.logged())).await;
     }
     let now = clock.wall();
     let answer = wire::ClockNow {
-        now: now.into(),
+        now: wire::Instant(now),
         left_ms: until.since(now).0,
     };
     Reply::json(200, &answer)
@@ -82,16 +82,16 @@ async fn walk(api: &Api, until: Timestamp) -> Result<(), Error> {
     let mut patience = TAKEN_WITHIN;
     loop {
         let now = clock.wall();
-        let opens = api.leader.caught_up(now).await?;
+        let opens = api.leader.caught_up(now.logged()).await?;
         if is_at_work(api, &mut patience).await? {
             continue;
         }
         if now >= until {
             return Ok(());
         }
-        let due = api.replica.read().next_due_after(now)?;
+        let due = api.replica.read().next_due_after(now.logged())?;
         let next = opens.into_iter().chain(due).min();
-        clock.move_to(next.map_or(until, |next| next.min(until)));
+        clock.move_to(next.map_or(until, |next| next.shown().min(until)));
     }
 }
 

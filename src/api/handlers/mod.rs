@@ -135,7 +135,7 @@ pub(crate) fn label_of(text: &str) -> (String, Option<String>) {
 fn instant_filter(query: &ListQuery, name: &str) -> Result<Option<Timestamp>, Error> {
     let read = |text: &str| {
         text.parse::<Instant>()
-            .map(|i| i.0)
+            .map(|i| i.0.logged())
             .map_err(|detail| Error::parameter(format!("query:{name}"), detail))
     };
     query.filter(name).map(read).transpose()

@@ -79,7 +79,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 fn activity_out(from: Timestamp, activity: &Activity) -> wire::Activity {
     wire::Activity {
-        from: Some(from.into()),
+        from: Some(wire::Instant(from)),
         started: activity.started(),
         succeeded: activity.succeeded,
         failed: activity.failed,

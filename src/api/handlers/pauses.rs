@@ -40,7 +40,7 @@ pub(super) fn pause_until(
 ) -> Result<Option<Timestamp>, Error> {
     let mut issues = Issues::default();
     let until = body.until.map(|i| i.0);
-    let now = api.leader.now();
+    let now = api.leader.now().shown();
     match until {
         Some(_) if !is_paused => {
             issues.add_at(
@@ -56,5 +56,5 @@ pub(super) fn pause_until(
         _ => {}
     }
     issues.finish()?;
-    Ok(until)
+    Ok(until.map(Timestamp::logged))
 }

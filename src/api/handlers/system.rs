@@ -124,21 +124,27 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     if status.is_leader() {
         let detail = "the leader has rebuilt, fires and grants";
         checks.push(check("office", api.leader.in_office(), detail));
-        let clock = api.leader.clock();
-        let detail = match clock.accepted {
-            // Still ready: nobody can shorten it, and a node alone would be out of service for hours.
+        let clock = super::cluster::clock(&api);
+        let detail = match clock.confirmed {
+            // Still ready: nobody can shorten it.
             true if clock.ahead_ms < -1_000 => format!(
                 "the wall clock was set back: the cluster's time is {} ms ahead of it, and goes at half speed until they meet",
                 clock.ahead_ms.unsigned_abs()
             ),
-            true => "time follows the leader's wall clock".to_owned(),
+            true => match clock.corrected_at {
+                Some(at) => format!(
+                    "time follows the leader's wall clock, last set at {at} ({:+} ms in all)",
+                    clock.corrected_ms
+                ),
+                None => "time follows the leader's wall clock".to_owned(),
+            },
             false => format!(
                 "nobody confirms this node's wall clock, which is {:+} ms from the cluster's time: set it right, or run \
                  `punctual cluster accept-clock`",
                 clock.ahead_ms
             ),
         };
-        checks.push(check("clock", clock.accepted, detail));
+        checks.push(check("clock", clock.confirmed, detail));
     }
     health_reply(checks)
 }

@@ -94,7 +94,7 @@ impl Api {
             let left = Value::Real(seconds(ends_at.millis() - wall.millis()));
             all.push(NodeMetric::CertificateLeft.figure(&[], left));
         }
-        let age = age(self.replica.resident().applied.now, wall);
+        let age = age(self.replica.resident().applied.now.shown(), wall);
         all.push(NodeMetric::LogTimeAge.figure(&[], Value::seconds(age.0)));
     }
 
@@ -140,7 +140,9 @@ impl Api {
                 .schedules((no, ""), None, Size::of(room), |_, _| true)?
                 .items
             {
-                let at = Value::Real(seconds(status.succeeded_at.map_or(0, |at| at.millis())));
+                let at = Value::Real(seconds(
+                    status.succeeded_at.map_or(0, |at| at.shown().millis()),
+                ));
                 all.push(NodeMetric::LastSuccess.figure(&[tenant.as_str(), row.id.as_str()], at));
                 room = room.saturating_sub(1);
             }

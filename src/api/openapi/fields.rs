@@ -31,6 +31,7 @@ pub(crate) const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
         Some(defaults::OCCURRENCES as u64),
     ),
     ("min_index", &limits::LIMIT_VALUE, None),
+    ("from_index", &limits::LIMIT_VALUE, None),
     ("page_size", &limits::PAGE_SIZE, Some(defaults::PAGE_SIZE)),
     ("wait_ms", &limits::WAIT_MS, Some(defaults::READ_WAIT_MS)),
 ];

@@ -47,6 +47,7 @@ const MATRIX: &[(&str, &str)] = &[
     ("explainScheduleByPost", "vpoa"),
     ("failLeases", "wa"),
     ("getBackup", "a"),
+    ("getLog", "a"),
     ("getCluster", "vpoa!"),
     ("getExecution", "vpoa"),
     ("getFeed", "vpoa"),

@@ -25,6 +25,8 @@ pub struct Added {
 pub const ADDED: &[Added] = &[
     row("ClusterState", "", 13, 2),
     row("RaiseLevel", "", 0, 2),
+    row("CorrectClock", "", 0, 2),
+    row("RetimeSchedule", "", 0, 2),
     row("Attempt", "", 8, 2),
     row("PutSchedule", "", 8, 2),
     row("Outcome", "Schedule", 4, 2),

@@ -7,6 +7,7 @@
 //! 2. Arithmetic saturates at [`Timestamp::MIN`] and [`Timestamp::MAX`]; it never wraps or panics.
 //! 3. Nothing here reads a clock except the implementations of [`Clock`].
 
+pub mod corrections;
 pub mod date;
 pub mod duration;
 pub mod instant;
@@ -62,6 +63,12 @@ impl Timestamp {
     #[must_use]
     pub const fn minus(self, d: Millis) -> Self {
         Self::from_millis(self.0.saturating_sub_unsigned(d.0))
+    }
+
+    /// Later by `ms`, or earlier if that is negative; saturates.
+    #[must_use]
+    pub const fn shifted(self, ms: i64) -> Self {
+        Self::from_millis(self.0.saturating_add(ms))
     }
 
     /// How much later `self` is than `earlier`; zero when it is not later.

@@ -31,6 +31,7 @@ const HOUR: i64 = 3_600_000;
 const BOUNDS: ClockBounds = ClockBounds {
     skew: Millis(500),
     leap: Millis(60_000),
+    corrects: true,
 };
 
 fn at(ms: i64) -> Timestamp {
@@ -319,4 +320,46 @@ fn trusted_time_is_kept_when_it_has_moved() {
     bench.pass(10, HOUR);
     assert!(bench.stamps.is_outdated());
     assert_eq!(bench.stamps.to_keep(), Some(at(HOUR + 900 - 5_000)));
+}
+
+#[test]
+fn a_confirmed_leap_moves_the_offset_and_stamps_keep_their_speed() {
+    for by in [2 * HOUR, -2 * HOUR] {
+        // A follower, which is elected after all clocks were set.
+        let mut bench = Bench::start(Agree, 5_000, None);
+        bench.stamps.observe(at(-20));
+        bench.stamps.observe(at(-10));
+        bench.pass(1_000, by);
+        assert_eq!(bench.stamps.take_office(at(-10)), Standing::Leads);
+        assert_eq!(bench.stamps.correct(at(-10), true), Some(-by));
+        assert_eq!(bench.later(500, 0), 1_500);
+        assert_eq!(bench.state(), (true, 0));
+        assert!(!bench.stamps.is_outdated());
+    }
+}
+
+#[test]
+fn after_a_start_a_clock_ahead_is_an_outage_and_one_behind_a_correction() {
+    for (replicated, offset) in [(-HOUR, None), (HOUR, Some(HOUR))] {
+        let mut bench = Bench::start(Agree, 5_000, None);
+        assert_eq!(bench.stamps.take_office(at(replicated)), Standing::Leads);
+        assert_eq!(bench.stamps.correct(at(replicated), true), offset);
+        assert_eq!(bench.later(10, 0), replicated.max(0) + 10);
+    }
+}
+
+#[test]
+fn a_node_alone_follows_a_set_back_by_itself_only_soon_after_it_assumed_the_time() {
+    for (after, by, follows) in [
+        (4_000, -2, true),
+        (4_000, 2, false),
+        (4_000, -25, false),
+        (600_000, -2, false),
+    ] {
+        let mut bench = Bench::start(Alone, 5_000, None);
+        assert_eq!(bench.stamps.take_office(Timestamp::EPOCH), Standing::Leads);
+        bench.pass(after, by * HOUR);
+        assert_eq!(bench.stamps.take_office(at(0)), Standing::Leads);
+        assert_eq!(bench.state().0, follows, "{by} h after {after} ms");
+    }
 }

@@ -428,10 +428,10 @@ impl Office {
     /// Runs `work` away from the async threads and puts its result into the inbox.
     pub(super) fn job(&self, work: impl FnOnce() -> Result<Message, Fault> + Send + 'static) {
         let inbox = self.shared.inbox.clone();
-        let office = inbox.office();
+        let (office, runtime) = (inbox.office(), Arc::clone(&self.shared.runtime));
         self.shared.runtime.spawn_blocking(Box::new(move || {
             let message = work().unwrap_or_else(Message::Failed);
-            inbox.push_result(office, message);
+            runtime.deliver(Box::new(move || inbox.push_result(office, message)));
         }));
     }
 }

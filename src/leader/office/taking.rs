@@ -13,7 +13,7 @@ use crate::office::{Ended, QUORUM_LOST, elapsed_since, outcomes_of};
 use crate::proposer::Parcel;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
-use punctual_model::command::admin::{AdminCommand, TakeOffice};
+use punctual_model::command::admin::{AdminCommand, CorrectClock, TakeOffice};
 use punctual_model::command::codec;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::command::{Command, Envelope};
@@ -30,7 +30,10 @@ const CONFIRMING: Duration = Duration::from_millis(2);
 
 /// Proposes `TakeOffice` until it is applied or the term is over.
 pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), Ended> {
-    judge_clock(shared, term).await?;
+    if shared.settings.clock.corrects {
+        apply_log(shared, term).await?;
+    }
+    let correction = judge_clock(shared, term).await?;
     let mut frames = vec![
         office_command(shared.settings.node)
             .map_err(Ended::Unfit)?
@@ -38,6 +41,10 @@ pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), E
     ];
     // With it, so that a cluster of one version never has to refuse what that version knows.
     frames.extend(shared.raise_level().map(|parcel| parcel.frame));
+    if let Some(offset) = correction {
+        let parcel = Parcel::pack(&Envelope::leader(CorrectClock { offset }.into()));
+        frames.push(parcel.map_err(Ended::Unfit)?.frame);
+    }
     let begun = Instant::now();
     shared.board.ends.lock().begin(term);
     *shared.board.hour.lock() = Hour::since(shared.runtime.clock().wall());
@@ -55,7 +62,7 @@ pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), E
                 return match outcomes.first() {
                     Some(Outcome::Refused(_)) | None => Err(Ended::Deposed),
                     Some(_) => {
-                        let replicated = shared.replica.resident().applied.now;
+                        let replicated = shared.replicated_time();
                         shared.clock.lock().raise(replicated);
                         Ok(())
                     }
@@ -83,15 +90,32 @@ fn still_leads(shared: &Shared, term: u64) -> Result<(), Ended> {
     }
 }
 
-/// Decides by which clock time goes in this office, or that another node should hold it.
-async fn judge_clock(shared: &Shared, term: u64) -> Result<(), Ended> {
+/// Waits until the state holds the whole log. After a crash it is a prefix, whose time and offset may be long outdated.
+async fn apply_log(shared: &Shared, term: u64) -> Result<(), Ended> {
+    let Some(last) = shared.consensus.status().last_log else {
+        return Ok(());
+    };
+    let begun = Instant::now();
+    while elapsed_since(begun) < QUORUM_LOST {
+        still_leads(shared, term)?;
+        if let Ok(applied) = tokio::time::timeout(EVIDENCE, shared.consensus.applied(last)).await {
+            return applied.map(drop).map_err(|_| Ended::Stopping);
+        }
+    }
+    Err(Ended::Deposed)
+}
+
+/// Decides by which clock time goes in this office, or that another node should hold it. Answers a new offset of calendar time.
+async fn judge_clock(shared: &Shared, term: u64) -> Result<Option<i64>, Ended> {
     loop {
         still_leads(shared, term)?;
-        let replicated = shared.replica.resident().applied.now;
-        let (standing, leap, state) = {
+        let replicated = shared.replicated_time();
+        let is_read = shared.level() >= 2;
+        let (standing, correction, leap, state) = {
             let mut clock = shared.clock.lock();
             let standing = clock.take_office(replicated);
-            (standing, clock.take_leap(), clock.state())
+            let correction = clock.correct(replicated, is_read);
+            (standing, correction, clock.take_leap(), clock.state())
         };
         match standing {
             Standing::Waits => tokio::time::sleep(EVIDENCE).await,
@@ -108,7 +132,7 @@ async fn judge_clock(shared: &Shared, term: u64) -> Result<(), Ended> {
                          `punctual cluster accept-clock`"
                     );
                 }
-                return Ok(());
+                return Ok(correction);
             }
         }
     }

@@ -70,6 +70,8 @@ impl Office {
         if self.shared.clock.lock().is_outdated() {
             tracing::warn!("the wall clock has to be judged again: taking office anew");
             self.ended = Some(Ended::Deposed);
+            // Trusted time may stand at a leap that the next office makes a correction of.
+            return;
         }
         self.shared.keep_clock();
     }

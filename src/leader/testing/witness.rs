@@ -30,6 +30,8 @@ pub struct Witness {
     pub expired: u32,
     /// Largest entry, in bytes.
     pub entry_max: usize,
+    /// A cursor may have gone back: apply then passes over what has run.
+    is_retimed: bool,
 }
 
 impl Witness {
@@ -45,6 +47,9 @@ impl Witness {
                     Command::Schedule(ScheduleCommand::Fire(fire)),
                     Outcome::Fired { created, .. },
                 ) => {
+                    if self.is_retimed && created.is_empty() {
+                        continue;
+                    }
                     self.executions.extend(created.iter().cloned());
                     for step in &fire.steps {
                         if let Step::Create { planned, .. } = step {
@@ -55,6 +60,7 @@ impl Witness {
                         }
                     }
                 }
+                (Command::Schedule(ScheduleCommand::Retime(_)), _) => self.is_retimed = true,
                 (_, Outcome::Granted(results)) => self.grants(results, answer),
                 (
                     Command::Lease(punctual_model::command::leases::LeaseCommand::Expire(_)),

@@ -382,7 +382,7 @@ async fn watermarks_follow_and_idle_costs_little() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leap_of_the_wall_clock_changes_nothing_until_an_operator_accepts_it_as_an_outage() {
+async fn a_leap_of_the_wall_clock_changes_nothing_until_an_operator_accepts_it() {
     let cluster = Cluster::one(31).await;
     let leader = cluster.leader().await;
     let rule = RuleSpec::new(When::Cron("* * * * *".into()));
@@ -399,7 +399,7 @@ async fn a_leap_of_the_wall_clock_changes_nothing_until_an_operator_accepts_it_a
     leader.accept_clock();
     cluster.pass(1_000).await;
     cluster.leader().await;
-    assert!(leader.now().since(before) >= Millis::hours(1));
+    assert_eq!(leader.corrections().map(|c| c.offset()), Some(-3_600_000));
     assert_eq!(value(&leader, "leader_clock_unconfirmed"), 0.0);
     let renewed = leader
         .report(worker("w"), vec![renew(&lease)])
@@ -419,9 +419,9 @@ async fn whoever_waits_for_a_time_finds_everything_due_by_then_decided() {
     let until = START.plus(Millis::hours(2));
     submit(&leader, "work", until, 3_000).await;
     submit(&leader, "work", until.plus(Millis(1)), 1).await;
-    cluster.clock.jump(7_000_000);
-    leader.accept_clock();
-    cluster.pass(500).await;
+    cluster.depose();
+    cluster.pass(7_000_000).await;
+    cluster.elect(0);
     let leader = cluster.leader().await;
     leader.caught_up(until).await.expect("an answer");
     assert!(leader.now() >= until);

@@ -17,6 +17,8 @@ use punctual_base::time::{Millis, Timestamp};
 pub enum AdminCommand {
     /// A leader takes office, or renews it after a stall.
     TakeOffice(TakeOffice),
+    /// The wall clock was set.
+    CorrectClock(CorrectClock),
     /// Nothing is due earlier than these times.
     AdvanceWatermarks(AdvanceWatermarks),
     /// History and idempotency buckets whose time has passed.
@@ -55,6 +57,13 @@ pub enum AdminCommand {
 pub struct TakeOffice {
     /// Node that leads the term.
     pub node: u64,
+}
+
+/// Moves calendar time, either way. The present offset once more says that everything goes by it now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CorrectClock {
+    /// Log time minus calendar time, in milliseconds.
+    pub offset: i64,
 }
 
 /// Raises watermarks. A time above log time is cut to it; a lower one than the present changes nothing.

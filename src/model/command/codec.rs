@@ -212,6 +212,7 @@ macro_rules! commands {
     ($with:ident) => {
         $with! {
             1, 1: Admin(AdminCommand::TakeOffice(TakeOffice)), |_| 1;
+            130, 1: Admin(AdminCommand::CorrectClock(CorrectClock)), |_| 1;
             2, 1: Admin(AdminCommand::AdvanceWatermarks(AdvanceWatermarks)), |_| 1;
             3, 1: Admin(AdminCommand::AdvanceRetention(AdvanceRetention)), |_| 1;
             4, 1: Admin(AdminCommand::PutTenant(PutTenant)), |_| 1;
@@ -231,6 +232,7 @@ macro_rules! commands {
             21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule)), |_| 1;
             22, 1: Schedule(ScheduleCommand::Pause(PauseSchedule)), |_| 1;
             23, 1: Schedule(ScheduleCommand::Resume(ResumeSchedule)), |c| 1 + c.steps.len();
+            131, 1: Schedule(ScheduleCommand::Retime(RetimeSchedule)), |_| 1;
             24, 1: Schedule(ScheduleCommand::Trigger(TriggerSchedule)), |_| 1;
             25, 1: Schedule(ScheduleCommand::Fire(FireOccurrences)), |c| 1 + c.steps.len();
             26, 1: Schedule(ScheduleCommand::Remove(RemoveSchedule)), |_| 1;

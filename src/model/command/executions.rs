@@ -62,6 +62,8 @@ pub struct SubmitExecution {
     pub replay_of: Option<ExecutionId>,
     /// Executions that must end first.
     pub after: Option<After>,
+    /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
+    pub due_offset: Option<i64>,
 }
 
 /// Cancels an execution.
@@ -110,11 +112,14 @@ pub struct RescheduleExecution {
     pub due_at: Option<Timestamp>,
     /// What must hold.
     pub expect: Expect,
+    /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
+    pub due_offset: Option<i64>,
 }
 
 /// Moves what is due: waiting or backing off → ready (or dead-lettered, when `timeouts.total` has passed); deadline of a
 /// ready one → expired or dead-lettered. An item whose owner no longer has
 /// exactly this entry is passed over (it moved meanwhile). Items later than log time are passed over too.
+/// An execution whose due time has not followed the latest correction of the clock does only that, whenever it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessDue {
     /// Entries of kinds `Execution` and `StartDeadline`; at most [`DUE_ITEMS_MAX`].

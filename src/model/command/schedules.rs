@@ -23,6 +23,8 @@ pub enum ScheduleCommand {
     Pause(PauseSchedule),
     /// Fires again from now, catching up only what `steps` say.
     Resume(ResumeSchedule),
+    /// Follows a correction of the clock.
+    Retime(RetimeSchedule),
     /// Creates an execution by hand.
     Trigger(TriggerSchedule),
     /// Decides occurrences that are due and moves the cursor.
@@ -113,6 +115,23 @@ pub struct ResumeSchedule {
     pub plan: Plan,
     /// Decisions about the pause span, oldest first; at most [`STEPS_MAX`].
     pub steps: Vec<Step>,
+}
+
+/// Brings a schedule to the cluster's offset; the only command that may move a cursor back. `Superseded` if it is there already.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetimeSchedule {
+    /// Owner.
+    pub tenant: TenantNo,
+    /// Its name.
+    pub id: ScheduleId,
+    /// What the leader read.
+    pub seen: Seen,
+    /// The next occurrence that it read: the end of an execution, or a resume, changes that without moving the cursor.
+    pub seen_next: Option<Planned>,
+    /// Where it goes on.
+    pub plan: Plan,
+    /// The rule keeps its spacing: its times, and its anchor if it has one, move by so many milliseconds.
+    pub shift: Option<i64>,
 }
 
 /// Creates an execution of a schedule now, beside its rule.

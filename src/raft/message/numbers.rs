@@ -33,6 +33,7 @@ impl Request {
             | Self::SnapshotChunk { .. }
             | Self::SnapshotEnd { .. }
             | Self::Forward(_)
+            | Self::Replace { .. }
             | Self::Clock { .. } => None,
         }
     }
@@ -65,6 +66,7 @@ impl Request {
             | Self::SnapshotChunk { .. }
             | Self::SnapshotEnd { .. }
             | Self::Forward(_)
+            | Self::Replace { .. }
             | Self::Clock { .. } => true,
         }
     }
@@ -84,6 +86,7 @@ impl Reply {
             | Self::NoQuorum
             | Self::Session(_)
             | Self::Forwarded(_)
+            | Self::Replacing(_)
             | Self::Clock { .. }
             | Self::Failed(_) => true,
         }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::super::transport::{Lane, PeerTransport};
 use super::super::types::stored_members;
-use super::super::{Consensus, NodeAddress};
+use super::super::{ANYBODY, Consensus, NodeAddress, name_of};
 use super::TcpTransport;
 use super::handshake::{Answer, Call, Hello, Welcome};
 use super::secret::PeerSecrets;
@@ -140,17 +140,29 @@ impl Presence {
         if hello.cluster != self.cluster || (own != 0 && hello.cluster_id != 0 && !named) {
             return Welcome::Cluster;
         }
-        if hello.to != self.id || hello.from == self.id {
+        let has_to_prove = self.secrets.are_set() || self.tls.is_some();
+        let known = self.births.of(hello.from);
+        let is_other_disk =
+            known.is_some_and(|birth| birth != hello.from_birth) && !planted("wiped_node_votes");
+        // An empty node knows itself and the others only by name.
+        let is_succeeded = !now.members.contains(&hello.from)
+            && now.members.iter().any(|id| name_of(*id) == hello.from);
+        if has_to_prove
+            && hello.to == name_of(self.id)
+            && (is_other_disk || (is_succeeded && known.is_none()))
+        {
+            return Welcome::Stranger;
+        }
+        let is_meant = hello.to == self.id || (has_to_prove && hello.to == ANYBODY);
+        if !is_meant || hello.from == self.id {
             return Welcome::Node;
         }
         // First whether the caller counts at all: what this node's log advises must not be up to strangers.
         let waits = own == 0 && now.members.is_empty() && now.members_at.is_none();
-        let has_to_prove = self.secrets.are_set() || self.tls.is_some();
         if !(waits || named || has_to_prove || now.members.contains(&hello.from)) {
             return Welcome::Unknown;
         }
-        let known = self.births.of(hello.from);
-        if known.is_some_and(|birth| birth != hello.from_birth) && !planted("wiped_node_votes") {
+        if is_other_disk {
             return Welcome::Stranger;
         }
         if self.has_removed(hello.from, &now) {

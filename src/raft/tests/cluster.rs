@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use super::machine::TestMachine;
+use crate::message::Request;
 use crate::net::{ListenParts, PeerSecrets, Presence, Refusals, Standing, TcpTransport, listen};
 use crate::{
     Consensus, Forward, ForwardHandler, Lane, MembershipError, NodeAddress, NodeParts, PeerError,
@@ -84,6 +86,31 @@ impl PeerTransport for Liar {
     }
 }
 
+/// Connections that lose every second answer to a piece of a snapshot.
+struct Lossy(TcpTransport, AtomicBool);
+
+impl PeerTransport for Lossy {
+    fn call(
+        &self,
+        to: u64,
+        address: &NodeAddress,
+        lane: Lane,
+        request: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        let is_piece = matches!(Request::decode(&request), Ok(Request::SnapshotChunk { .. }));
+        let call = self.0.call(to, address, lane, request, deadline);
+        match is_piece && self.1.fetch_not(Ordering::SeqCst) {
+            true => Box::pin(async { call.await.and(Err(PeerError::Lost("lost".into()))) }),
+            false => call,
+        }
+    }
+
+    fn ended(&self, to: u64, address: &NodeAddress) -> BoxFuture<'static, ()> {
+        self.0.ended(to, address)
+    }
+}
+
 fn io(error: std::io::Error) -> Fault {
     Fault::storage("test socket", error)
 }
@@ -147,7 +174,7 @@ impl Cluster {
         let transport = TcpTransport::new(presence.clone(), Arc::clone(&self.rt));
         let transport: Arc<dyn PeerTransport> = match self.lies {
             true => Arc::new(Liar(transport)),
-            false => Arc::new(transport),
+            false => Arc::new(Lossy(transport, AtomicBool::new(true))),
         };
         let stops: Arc<Mutex<Vec<Fault>>> = Arc::default();
         let noted = Arc::clone(&stops);
@@ -438,6 +465,7 @@ async fn a_removal_that_would_leave_no_majority_is_refused() -> Result<(), Fault
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_node_is_replaced_by_an_empty_one_through_a_snapshot() -> Result<(), Fault> {
     let settings = RaftSettings {
+        snapshot_piece_bytes: 512,
         snapshot_log_bytes: 4_000,
         log_tail_bytes: 1_000,
         upkeep_ms: 50,

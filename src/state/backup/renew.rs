@@ -79,7 +79,11 @@ pub fn renew(view: &dyn View, new: &New) -> Result<Renewed, Fault> {
     let Some(position) = state.applied.position else {
         return Err(Fault::invariant("nothing was ever written to this state"));
     };
-    let token = first_token(token_of(&state), state.applied.now, new.wall)?;
+    let token = first_token(
+        token_of(&state),
+        state.cluster.corrections.shown(state.applied.now),
+        new.wall,
+    )?;
     let mut writes = WriteBatch::default();
     let members = encode_membership(position, &new.members);
     writes.put(Family::Meta, keys::MEMBERSHIP.to_vec(), members);

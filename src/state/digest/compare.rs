@@ -1,4 +1,4 @@
-//! The rows in which the states of two stopped nodes differ.
+//! The rows in which the states of two nodes differ.
 //!
 //! Callers: `store verify --peer`. Invariant: nothing is written. The state that is behind is brought up to the other one in
 //! memory, from the other one's log: what that has applied is committed.
@@ -11,14 +11,16 @@ use crate::replica::bare_entry;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_model::command::codec;
-use punctual_store::log::{LogBody, LogStore};
+use punctual_store::log::{LogBody, LogRecord};
 use punctual_store::{Family, Txn, View};
 
 /// Most log that is replayed in memory.
-const REPLAY_BYTES_MAX: u64 = 256 << 20;
+pub const REPLAY_BYTES_MAX: u64 = 256 << 20;
 
+/// Reads the entries from one index up to before another.
+pub type Log<'a> = &'a dyn Fn(u64, u64) -> Result<Vec<LogRecord>, Fault>;
 /// A node's state, and its log.
-pub type Side<'a> = (Arc<dyn View>, &'a dyn LogStore);
+pub type Side<'a> = (Arc<dyn View>, Log<'a>);
 
 /// Tells `differs` each row that is not the same on both sides, and how. Answers the log index at which they were compared;
 /// `None`: the entries between the two are purged, or more than 256 MiB.
@@ -69,14 +71,14 @@ fn next_index(state: &Resident) -> u64 {
 fn replayed(
     state: &mut Resident,
     view: Arc<dyn View>,
-    log: &dyn LogStore,
+    log: Log<'_>,
     end: u64,
 ) -> Result<Option<Arc<dyn View>>, Fault> {
     let from = next_index(state);
     if from == end {
         return Ok(Some(view));
     }
-    let entries = log.read(from, end, REPLAY_BYTES_MAX)?;
+    let entries = log(from, end)?;
     if !entries
         .iter()
         .map(|entry| entry.position.index)

@@ -3,7 +3,6 @@
 use super::*;
 use crate::testkit::{World, a_put, complete};
 use punctual_model::retention::RetentionClass;
-use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
 use punctual_store::{WriteBatch, keys, value};
 
 fn used() -> World {
@@ -103,7 +102,7 @@ fn a_comparison_names_each_row_that_differs() {
     write(&own, Family::Body, b"b", Some(vec![1]));
     write(&peer, Family::Body, b"b", Some(vec![2]));
     write(&peer, Family::Body, b"c", Some(vec![1]));
-    let log = MemLog::open(&MemDisk::new(), Arc::new(InstantSync));
+    let log = |_, _| Ok(Vec::new());
     let compared = |peer: &World| {
         let mut keys = Vec::new();
         let note = |_, key: &[u8], _| keys.extend_from_slice(key);

@@ -48,20 +48,26 @@ impl Apply for ProcessDue {
 }
 
 fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
-    if entry.key.at > context.now && !planted("ready_before_its_time") {
-        return Ok(false);
-    }
+    let is_early = entry.key.at > context.now && !planted("ready_before_its_time");
     if entry.kind == DueKind::Alarm {
-        return alarm::look(context, entry);
+        return Ok(!is_early && alarm::look(context, entry)?);
     }
     let Ok(id) = ExecutionId::new(&entry.id) else {
         return Ok(false);
     };
     let row = keys::execution(entry.tenant, &id);
-    let Some(execution) = context.get::<Execution>(Family::Live, &row)? else {
+    let Some(mut execution) = context.get::<Execution>(Family::Live, &row)? else {
         return Ok(false);
     };
     if execution.due_key != Some(entry.key) {
+        return Ok(false);
+    }
+    if execution.retime(&context.state.cluster.corrections) {
+        finishing::take_out(context, &mut execution)?;
+        super::place(context, &mut execution)?;
+        return context.put(Family::Live, row, &execution).map(|()| true);
+    }
+    if is_early {
         return Ok(false);
     }
     match (execution.state, entry.kind) {

@@ -32,7 +32,7 @@ impl Apply for RescheduleExecution {
             Err(refusal) => return Ok(Err(refusal)),
         };
         let row = keys::execution(tenant, &self.id);
-        let Some(execution) = context.get::<Execution>(Family::Live, &row)? else {
+        let Some(mut execution) = context.get::<Execution>(Family::Live, &row)? else {
             let ended = context.final_execution(tenant, &self.id)?;
             return Ok(Err(match ended {
                 Some((_, _, done)) => Refusal::AlreadyFinal {
@@ -66,6 +66,7 @@ impl Apply for RescheduleExecution {
                 revision: execution.revision,
             }));
         }
+        execution.due_offset = self.due_offset;
         move_to(context, execution, self.due_at.unwrap_or(context.now))?;
         let action = match self.due_at {
             Some(_) => "execution.reschedule",

@@ -1,6 +1,6 @@
 //! Direct submissions: chosen ids, unique keys, quotas, then [`super::create`].
 
-use super::{NewExecution, create, room_for};
+use super::{NewExecution, create_timed, room_for};
 use crate::apply::{Apply, Verdict};
 use crate::context::Context;
 use crate::prefetch::Rows;
@@ -94,7 +94,7 @@ impl Apply for SubmitExecution {
             awaited,
         };
         // The room was found above, and nothing has taken it since.
-        Ok(create(context, new)?.map(|id| submitted(written, tenant, id)))
+        Ok(create_timed(context, new, self.due_offset)?.map(|id| submitted(written, tenant, id)))
     }
 }
 

@@ -49,14 +49,19 @@ pub(crate) fn decide(
     steps: &[Step],
 ) -> Result<Decided, Fault> {
     let mut decided = Decided::default();
+    let mut previous = Some(status.cursor);
     for step in steps {
         if schedules::is_used_up(schedule, status) || planted("cursor_without_occurrence") {
             break;
         }
         let skipped = match step {
-            Step::Skip(record) => record.clone(),
+            Step::Skip(record) => {
+                previous = None;
+                record.clone()
+            }
             Step::Create { planned, cause } => {
-                match create(context, schedule, status, *planned, *cause)? {
+                let before = previous.replace(planned.nominal_at);
+                match create(context, schedule, status, (before, *planned), *cause)? {
                     Ok(execution) => {
                         decided.created.push(execution);
                         continue;
@@ -75,7 +80,7 @@ fn create(
     context: &mut Context<'_>,
     schedule: &Schedule,
     status: &mut ScheduleStatus,
-    planned: Planned,
+    (previous, planned): (Option<Timestamp>, Planned),
     cause: Cause,
 ) -> Result<Result<ExecutionId, SkipRecord>, Fault> {
     let skip = |reason, blocker| SkipRecord {
@@ -87,6 +92,12 @@ fn create(
         blocker,
         local: None,
     };
+    if status.ran_until(planned.nominal_at).is_some() && !planted("set_back_fires_again") {
+        return Ok(Err(skip(SkipReason::Superseded, None)));
+    }
+    if context.state.cluster.level() >= 2 {
+        status.note_run(previous, planned.nominal_at);
+    }
     let policy = schedule.spec.overlap;
     let buffered = match overlap::judge(policy, status) {
         Ok(buffered) => buffered,
@@ -104,7 +115,7 @@ fn create(
         }),
         cause,
         template: schedule.spec.template.clone(),
-        due_at: planned.due_at,
+        due_at: context.state.cluster.corrections.logged(planned.due_at),
         unique_key: None,
         traceparent: None,
         fingerprint: 0,

@@ -100,7 +100,7 @@ pub(crate) fn look(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, 
             .note_trouble(schedule.tenant, &schedule.id);
         let news = News::NotSucceeded {
             within: alarm.within,
-            since: alarm.since,
+            since: context.state.cluster.corrections.shown(alarm.since),
             is_paused: matches!(status.state, ScheduleState::Paused(_)),
         };
         of_schedule(

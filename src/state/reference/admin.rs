@@ -32,6 +32,7 @@ impl Model {
     pub(super) fn admin(&mut self, command: &AdminCommand) -> Answer {
         match command {
             AdminCommand::TakeOffice(_) => Ok(Outcome::Done),
+            AdminCommand::CorrectClock(c) => Ok(self.correct(c.offset)),
             AdminCommand::AdvanceWatermarks(c) => {
                 for (level, at) in &c.levels {
                     let place = Level::ALL.iter().position(|l| l == level).expect("a level");

@@ -72,6 +72,7 @@ impl Model {
                 .as_mut()
                 .expect("it waits")
                 .note(&ended.id, ended.state);
+            row.retime(&self.cluster.corrections);
             if row.verdict() == Verdict::Met && row.due_at < self.now {
                 row.due_at = self.now;
             }

@@ -216,8 +216,8 @@ impl super::Planned {
         if level < 2 {
             return;
         }
-        let [due, today] =
-            [row.due_at, done.finished_at].map(|at| at.millis().div_euclid(86_400_000));
+        let [due, today] = [row.due_at, done.finished_at]
+            .map(|at| (at.millis() - status.offset).div_euclid(86_400_000));
         let day = status.days.entry(due.min(today)).or_default();
         let late = row.started_at.unwrap_or(row.due_at).since(row.due_at);
         day.worst_lateness = day.worst_lateness.max(late);
@@ -230,6 +230,7 @@ impl super::Planned {
             _ => day.failed += 1,
         }
         status.days = status.days.split_off(&(today - 34));
+        status.days.retain(|day, _| *day <= today);
     }
 }
 
@@ -289,6 +290,7 @@ impl Model {
         };
         let mut at = self
             .now
+            .shifted(-planned.status.offset)
             .plus(delay)
             .max(planned.status.cursor.plus(Millis(1)));
         at = at.max(rule.start_at.unwrap_or(at));

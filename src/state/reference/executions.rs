@@ -96,6 +96,7 @@ impl Model {
             created_at: self.now,
             due_at: new.due_at,
             state: ExecutionState::Waiting,
+            due_offset: None,
             state_since: self.now,
             next_attempt_at: None,
             due_key: None,
@@ -136,12 +137,8 @@ impl Model {
         self.event("execution.created", &name);
         self.enter_dependent(&row);
         self.put_in_place(&mut row);
-        let open = Open {
-            row,
-            lease: None,
-            body,
-        };
-        self.open.insert(name, open);
+        let lease = None;
+        self.open.insert(name, Open { row, lease, body });
         Ok(id)
     }
 
@@ -262,6 +259,8 @@ impl Model {
             buffered: false,
             awaited,
         })?;
+        let made = self.open.get_mut(&(tenant, id.to_string())).expect("made");
+        made.row.due_offset = command.due_offset;
         answer(written, id)
     }
 
@@ -384,6 +383,13 @@ impl Model {
             let Some(open) = self.open.get(&name).cloned() else {
                 continue;
             };
+            let mut moved = open.clone();
+            if open.row.due_key == Some(entry.key) && moved.row.retime(&self.cluster.corrections) {
+                self.put_in_place(&mut moved.row);
+                self.open.insert(name, moved);
+                done += 1;
+                continue;
+            }
             if entry.key.at > self.now || open.row.due_key != Some(entry.key) {
                 continue;
             }

@@ -74,16 +74,26 @@ impl Model {
     ) -> (Vec<ExecutionId>, u64) {
         let mut created = Vec::new();
         let mut skipped = 0;
+        let mut previous = Some(planned.status.cursor);
         for step in steps {
             if planned.is_used_up() {
                 break;
             }
             let record = match step {
-                Step::Skip(record) => record.clone(),
+                Step::Skip(record) => {
+                    previous = None;
+                    record.clone()
+                }
                 Step::Create {
                     planned: when,
                     cause,
-                } => match self.occur(planned, when.nominal_at, when.due_at, *cause) {
+                } => match self.occur(
+                    planned,
+                    previous.replace(when.nominal_at),
+                    when.nominal_at,
+                    when.due_at,
+                    *cause,
+                ) {
                     Ok(id) => {
                         created.push(id);
                         continue;
@@ -100,6 +110,7 @@ impl Model {
     fn occur(
         &mut self,
         planned: &mut Planned,
+        previous: Option<Timestamp>,
         nominal_at: Timestamp,
         due_at: Timestamp,
         cause: Cause,
@@ -113,6 +124,18 @@ impl Model {
             blocker,
             local: None,
         };
+        if planned
+            .status
+            .ran
+            .iter()
+            .any(|run| run.0 <= nominal_at && nominal_at <= run.1)
+        {
+            return Err(skipped(SkipReason::Superseded, None));
+        }
+        if self.cluster.level() >= 2 {
+            planned.status.note_run(previous, nominal_at);
+        }
+        let due_at = self.cluster.corrections.logged(due_at);
         let policy = planned.row.spec.overlap.policy;
         let buffered = planned
             .admits(policy)

@@ -15,6 +15,7 @@ use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_model::queue::{QueueOrder, QueueRetention, QueueSpec};
 use punctual_model::tenant::TenantSpec;
 
+mod clocks;
 mod operations;
 mod schedules;
 pub(super) mod tenants;
@@ -96,6 +97,7 @@ pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
         let command = command(model, dice);
         commands.push(envelope(command, proposed_at.max(model.now), dice));
     }
+    commands.extend(clocks::command(model, &mut Dice::new(!dice.0)).map(Envelope::leader));
     Batch {
         proposed_at,
         term,

@@ -85,7 +85,7 @@ impl Model {
             notify,
             (event, name.as_str(), subject),
             (news, left_out),
-            self.now,
+            self.cluster.corrections.shown(self.now),
         );
         let queue = self.queue_for(&notify.queue);
         let new = New {
@@ -148,7 +148,7 @@ impl Model {
         if alarm.due_key.is_none() && !is_completed {
             let news = News::NotSucceeded {
                 within: alarm.within,
-                since: alarm.since,
+                since: self.cluster.corrections.shown(alarm.since),
                 is_paused: state != ScheduleState::Active,
             };
             self.cluster

@@ -144,6 +144,7 @@ impl Model {
         row.revision = self.revision();
         let key = row.template.concurrency_key.clone();
         let frees = state == ExecutionState::Ready && !row.parked;
+        row.due_offset = command.due_offset;
         let is_new = row.started_at.is_none();
         if is_new {
             row.due_at = wanted;

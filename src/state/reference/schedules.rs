@@ -117,6 +117,7 @@ impl Model {
             status: ScheduleStatus::new(command.plan.cursor),
             former: std::collections::BTreeMap::new(),
         };
+        planned.status.offset = self.cluster.corrections.offset();
         self.go_on(&mut planned, &command.plan);
         self.set_alarm(&mut planned);
         planned
@@ -191,7 +192,10 @@ impl Model {
     /// Sets the one timer that the state calls for.
     pub(super) fn wake(&self, planned: &mut Planned) {
         let at = match &planned.status.state {
-            ScheduleState::Active => planned.status.next.map(|next| next.due_at),
+            ScheduleState::Active => planned
+                .status
+                .next
+                .map(|next| next.due_at.shifted(planned.status.offset)),
             ScheduleState::Paused(pause) => pause.until,
             ScheduleState::Completed { at } => Some(at.plus(planned.row.spec.keep_for)),
         };

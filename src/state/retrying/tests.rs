@@ -7,6 +7,7 @@ use punctual_model::execution::{CancelRequest, Cause, StoredPayload};
 
 fn execution() -> Execution {
     Execution {
+        due_offset: None,
         tenant: TenantNo(1),
         id: ExecutionId::new("e").unwrap(),
         chosen_id: false,

@@ -179,6 +179,7 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
         spec: command.spec.clone(),
     };
     let mut status = ScheduleStatus::new(command.plan.cursor);
+    status.offset = context.state.cluster.corrections.offset();
     follow(context, &schedule, &mut status, &command.plan);
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
@@ -271,7 +272,7 @@ fn take_along(
 }
 
 /// Keeps the former definition, and drops the one that is no longer among the last [`GENERATIONS_MAX`].
-fn keep_former(context: &mut Context<'_>, former: &Schedule) -> Result<(), Fault> {
+pub(super) fn keep_former(context: &mut Context<'_>, former: &Schedule) -> Result<(), Fault> {
     let key =
         |generation| keys::generation(former.tenant, &former.id, former.incarnation, generation);
     context.put(Family::Live, key(former.generation), former)?;

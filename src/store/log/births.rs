@@ -158,10 +158,15 @@ impl Births {
         self.known.lock().nodes.get(&node).copied()
     }
 
-    /// The largest number that is known.
+    /// The largest number that is known and was not drawn.
     #[must_use]
     pub fn last_node(&self) -> Option<u64> {
-        self.known.lock().nodes.keys().next_back().copied()
+        self.known
+            .lock()
+            .nodes
+            .range(..=1_000_000)
+            .next_back()
+            .map(|(node, _)| *node)
     }
 
     /// The number that this directory's cluster drew; 0 as long as it is not known.

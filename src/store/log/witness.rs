@@ -21,7 +21,8 @@ const FORMAT: u8 = 0xA9;
 const VERSION: u8 = 1;
 
 /// How a node that must not go on under its number takes part again.
-pub const WAY_BACK: &str = "remove it (`punctual cluster remove-member N`), empty its data directory, start it with --join \
+pub const WAY_BACK: &str = "empty its data directory and start it again. Without a peer_secret and [[peers]]: \
+     remove it (`punctual cluster remove-member N`), empty its data directory, start it with --join \
      under a node_id that was never used, and add it (`punctual cluster add-member`)";
 
 /// What was durable once.

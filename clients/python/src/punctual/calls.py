@@ -328,13 +328,13 @@ class Cluster(TypedDict):
     last_log_index: int | None
     """Last index in this node's log."""
     leader: int | None
-    """`node_id` of the leader, as far as the node knows."""
+    """Id of the leader, as far as the node knows."""
     log_time: Instant | None
     """Time of the replicated state on this node; `null` until somebody uses the cluster."""
     members: list[Member]
     """Everybody who belongs to it."""
     node: int
-    """`node_id` of the node that answered."""
+    """Id of the node that answered."""
     paused: Paused | None
     """The cluster's pause."""
     purged_index: int | None
@@ -934,6 +934,12 @@ class LeaderClock(TypedDict):
     """Time follows the leader's wall clock. `false`: nobody confirms that clock, and time goes on without it, at its
     ordinary speed.
     """
+    corrected_at: Instant | None
+    """When the cluster last followed a clock that was set by more than `max_clock_leap`; `null`: never."""
+    corrected_ms: int
+    """The sum of all such corrections, in milliseconds; negative: set back."""
+    replanning: bool
+    """Schedules and due times are still being planned anew after the last one."""
 
 
 class Lease(TypedDict):
@@ -1051,8 +1057,10 @@ class Member(TypedDict):
     """The highest feature level that its version reads, as it said within the last seconds."""
     leader: bool
     """It leads, as far as the answering node knows."""
+    name: int
+    """The `node_id` in its configuration."""
     node: int
-    """Its `node_id`."""
+    """Its id: its `node_id`, or the number that it drew when it replaced a lost disk."""
     peer: str
     """Host and port of its peer listener."""
     replicated_index: int | None
@@ -2269,7 +2277,7 @@ class TransferLeadership(TypedDict):
     """Body of `:transfer-leadership`: which node shall lead."""
 
     to: NotRequired[int | None]
-    """`node_id` of the voter that shall lead; `null`: the most advanced one."""
+    """Id of the voter that shall lead; `null`: the most advanced one."""
 
 
 class Transferred(TypedDict):

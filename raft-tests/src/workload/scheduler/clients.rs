@@ -206,7 +206,12 @@ impl Client {
             return false;
         };
         let status = before.as_ref().map(|(_, status)| status);
-        let plan = planner::plan_put(status, &spec, &rule, leader.now());
+        let plan = planner::plan_put(
+            status,
+            &spec,
+            &rule,
+            leader.corrections().unwrap_or_default().shown(leader.now()),
+        );
         if before.is_none() {
             let mut planned = self.workload.shared.promises.planned.lock();
             planned.entry(id.to_owned()).or_default().push(plan.cursor);
@@ -277,7 +282,12 @@ impl Client {
             1 => CatchUp::Latest,
             _ => CatchUp::All(3),
         };
-        let decision = planner::plan_resume(&status, &rule, leader.now(), catch_up);
+        let decision = planner::plan_resume(
+            &status,
+            &rule,
+            leader.corrections().unwrap_or_default().shown(leader.now()),
+            catch_up,
+        );
         let resume = ResumeSchedule {
             tenant: TenantId::default_tenant(),
             id: schedule,
@@ -340,6 +350,7 @@ impl Client {
         let mut template = template(key);
         template.priority = self.rng.random_range(0..10);
         let submit = SubmitExecution {
+            due_offset: None,
             tenant: TenantId::default_tenant(),
             queue: queue(),
             id: None,

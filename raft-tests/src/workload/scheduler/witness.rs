@@ -22,6 +22,7 @@ use punctual_state::replica::{BatchAnswer, Replica};
 use punctual_store::log::{LogBody, LogRecord};
 
 use crate::sim::World;
+use crate::sim::ills::Ill;
 use crate::sim::ledger::Counters;
 
 type Occurrence = (TenantNo, ScheduleId, u64, Timestamp);
@@ -123,6 +124,14 @@ impl Witness {
                 "time leapt to {} ms ahead of the true time",
                 ahead.0
             ));
+        }
+        // An entry waits for a leader now and then; time at half speed would soon be further behind.
+        if world.options().ill == Some(Ill::ClocksSetBack)
+            && world.truth().since(now) > Millis::secs(10)
+        {
+            world
+                .observer()
+                .violation(format!("time fell behind: {now} at {}", world.truth()));
         }
         seen.ahead = seen.ahead.max(Some(ahead));
     }

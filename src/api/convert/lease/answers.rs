@@ -59,7 +59,7 @@ fn lease_out(
         lease_ms: lease.duration.0,
         expires_in_ms: ends_at.since(now).0,
         lease_expires_at: Some(ends_at.into()),
-        nominal_at: occurrence.and_then(|o| o.nominal_at).map(Into::into),
+        nominal_at: occurrence.and_then(|o| o.nominal_at).map(wire::Instant),
         due_at: Some(row.due_at.into()),
         lateness_ms: started.since(row.due_at).0,
         deadline_at: deadline_at.map(Into::into),

@@ -101,7 +101,7 @@ async fn replay(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn retry_now(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::RetryNow = call.body_or_default()?;
-    move_to(&api, &call, None, body.reason).await
+    move_to(&api, &call, (None, None), body.reason).await
 }
 
 async fn reschedule(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -109,7 +109,7 @@ async fn reschedule(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
     let root = At::Root;
     let due_at = match (body.due_at, body.delay) {
-        (Some(due_at), None) => due_at.0,
+        (Some(due_at), None) => due_at.0.logged(),
         (None, Some(delay)) => {
             let delay = issues.span(&root.key("delay"), delay, &limits::DELAY_MS);
             api.leader.now().plus(delay)
@@ -124,20 +124,21 @@ async fn reschedule(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
     };
     issues.finish()?;
-    move_to(&api, &call, Some(due_at), body.reason).await
+    let offset = body.due_at.and_then(|_| api.due_offset());
+    move_to(&api, &call, (Some(due_at), offset), body.reason).await
 }
 
 async fn move_to(
     api: &Arc<Api>,
     call: &Call,
-    due_at: Option<Timestamp>,
+    due: (Option<Timestamp>, Option<i64>),
     reason: Option<String>,
 ) -> Result<Reply, Error> {
     let purpose = api.purpose(call, reason)?;
     let (tenant, id) = (call.tenant()?, call.execution()?);
     let target = (tenant.clone(), id.clone());
     let done = api
-        .reschedule_execution(call, target, due_at, &purpose)
+        .reschedule_execution(call, target, due, &purpose)
         .await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));

@@ -14,6 +14,7 @@ use crate::access::Rights;
 use crate::call::Call;
 use crate::convert::audit::{OBJECTS, event_out, parts_of};
 use crate::problem::{Code, Error};
+use punctual_base::time::corrections::Corrections;
 use punctual_base::width;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::feed::{FeedEvent, FeedPosition};
@@ -143,7 +144,9 @@ impl Consumer {
             (self.position, self.is_at_end) = (page.next, !page.is_cut);
             if page.is_cut || !page.events.is_empty() || Instant::now() >= deadline {
                 return Ok(wire::FeedEvents {
-                    events: page.events.into_iter().map(event_out).collect(),
+                    events: Corrections::during(self.api.leader.corrections().as_ref(), || {
+                        page.events.into_iter().map(event_out).collect()
+                    }),
                     next: page.next.to_string(),
                     more: page.is_cut,
                 });

@@ -107,7 +107,7 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     let mut issues = Issues::default();
     let root = At::Root;
     let (from, to) = (body.from.0, body.to.0);
-    let now = api.leader.now();
+    let now = api.leader.now().shown();
     if to > now {
         let detail =
             format!("is in the future: it is {now} now, and the schedule itself runs what comes");

@@ -128,7 +128,7 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 pub(super) async fn days(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let today = DayTally::day_of(api.leader.now());
+    let today = DayTally::day_of(api.leader.now().shown());
     let (_, status) = schedule_rows(&api.replica.read(), &call.tenant()?, &call.schedule()?)?;
     let one = |day: i64| {
         let tally = status.days.get(&day).copied().unwrap_or_default();
@@ -165,7 +165,7 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     let compiled = api.compiled(&tenant, &row)?;
     // A paused schedule shows what it would do if it were resumed now.
-    let now = now.max(api.leader.now());
+    let now = now.max(api.leader.now()).shown();
     let next = match status.state {
         ScheduleState::Active => status.next,
         _ => punctual_planner::follow(&compiled, status.cursor.max(now)).next,

@@ -11,6 +11,7 @@ use punctual_model::execution::FinalReason;
 fn ask(world: &mut World, id: &ExecutionId, due_at: Option<Timestamp>) -> Outcome {
     world.one(Command::Execution(ExecutionCommand::Reschedule(
         RescheduleExecution {
+            due_offset: None,
             tenant: TenantId::default_tenant(),
             id: id.clone(),
             due_at,

@@ -166,6 +166,10 @@ fn reschedule(model: &Model, dice: &mut Dice) -> ExecutionCommand {
         _ => Some(model.now.plus(later)),
     };
     ExecutionCommand::Reschedule(RescheduleExecution {
+        due_offset: model
+            .token
+            .is_multiple_of(2)
+            .then(|| model.cluster.corrections.offset()),
         expect: expect(open.map(|open| open.row.revision), dice),
         due_at,
         tenant,
@@ -177,6 +181,10 @@ fn submit(model: &Model, dice: &mut Dice) -> ExecutionCommand {
     let wait = Millis(*dice.pick(&[0, 0, 0, 600, 40_000, 5_000_000, 300_000_000]));
     let minted = ended(model).first().map(|row| row.id.clone());
     ExecutionCommand::Submit(Box::new(SubmitExecution {
+        due_offset: model
+            .token
+            .is_multiple_of(2)
+            .then(|| model.cluster.corrections.offset()),
         tenant: tenant(dice),
         queue: queue(dice),
         id: match dice.below(12) {

@@ -1,0 +1,78 @@
+//! A node that starts with a wrong wall clock, which is set right later.
+
+#![cfg(target_os = "linux")]
+#![allow(clippy::expect_used, reason = "tests fail by panicking")]
+
+use std::fs;
+use std::process::Command;
+
+use jepsen::cluster::{Cluster, command};
+use jepsen::http::Api;
+use jepsen::observe::submit;
+use jepsen::wait::{self, WIDE};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+fn crash(cluster: &mut Cluster) {
+    cluster.kill(0);
+    let mut node = command();
+    node.env("LD_PRELOAD", cluster.dir().join("clocks.so"))
+        .env("AHEAD", cluster.dir().join("ahead"));
+    cluster.spawn_as(0, node, &[]).expect("a process");
+}
+
+/// The leader's clock, once it is confirmed or not, as wanted.
+async fn clock(api: &Api, confirmed: bool) -> Value {
+    let look = || async {
+        let answer = api.at(0, Method::GET, "/v1/cluster", None).await.ok()?;
+        Some(answer.body["clock"].clone()).filter(|clock| clock["confirmed"] == confirmed)
+    };
+    wait::until("the clock to be judged", WIDE, look)
+        .await
+        .expect("judged")
+        .0
+}
+
+async fn accept(api: &Api) -> Value {
+    clock(api, false).await;
+    api.retry(Method::POST, "/v1/cluster:accept-clock", None, WIDE)
+        .await
+        .expect("an answer");
+    clock(api, true).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crash_makes_a_node_forget_neither_its_time_nor_a_correction() {
+    let mut cluster = Cluster::start(1, "").await.expect("a node");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clocks.c");
+    let built = Command::new("cc")
+        .args(["-shared", "-fPIC", source, "-o"])
+        .arg(cluster.dir().join("clocks.so"))
+        .status();
+    assert!(built.is_ok_and(|status| status.success()));
+    let api = cluster.api().expect("a client");
+    submit(&api, &json!({"kind": "k"})).await.expect("a write");
+    let kept = || async {
+        cluster
+            .data_dir(0)
+            .join("trusted-time")
+            .exists()
+            .then_some(())
+    };
+    wait::until("trusted time", WIDE, kept).await.expect("kept");
+    let ahead = cluster.dir().join("ahead");
+    fs::write(&ahead, [0; 7_200]).expect("written");
+    crash(&mut cluster);
+    assert_eq!(accept(&api).await["corrected_ms"], 0, "as an outage");
+    fs::write(&ahead, "").expect("written");
+    let by = accept(&api).await["corrected_ms"]
+        .as_i64()
+        .expect("a number");
+    assert!(by.abs_diff(-7_200_000) < 60_000, "{by}");
+    crash(&mut cluster);
+    // What was kept a moment before the crash may be the old reading or the new: an operator's word covers both.
+    api.retry(Method::POST, "/v1/cluster:accept-clock", None, WIDE)
+        .await
+        .expect("an answer");
+    assert_eq!(clock(&api, true).await["corrected_ms"], by);
+}

@@ -1,0 +1,75 @@
+//! Machines that come back under their names with empty disks.
+
+#![allow(clippy::expect_used, reason = "tests fail by panicking")]
+
+use std::fs;
+
+use jepsen::cluster::Cluster;
+use jepsen::observe::{EXECUTIONS, submit};
+use jepsen::wait::{self, WIDE};
+use reqwest::Method;
+use serde_json::json;
+
+const SECRET: &str = "peer_secret = \"5f1c0e7ab2d94c3886e1f0a7d2b4c95e\"\n";
+
+async fn says(cluster: &Cluster, node: usize, words: &str) {
+    let said = wait::until(words, WIDE, || async {
+        cluster.log_has(node, words).then_some(())
+    })
+    .await;
+    assert!(said.is_ok(), "{words}: {}", cluster.log_tail(node));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_disk_is_lost_in_turn_and_no_write_is() {
+    let mut cluster = Cluster::start(3, SECRET).await.expect("a cluster");
+    let api = cluster.api().expect("a client");
+    submit(&api, &json!({"execution_id": "first", "kind": "k"}))
+        .await
+        .expect("a write");
+    let leader = cluster.leader(WIDE).await.expect("a leader");
+    let last = (leader + 2) % 3;
+    let config = fs::read_to_string(cluster.config(last)).expect("its file");
+    fs::write(
+        cluster.config(last),
+        format!("auto_replace = false\n{config}"),
+    )
+    .expect("written");
+    for node in [leader, (leader + 1) % 3, last] {
+        // Nobody could tell the new disk from the old one before they have met.
+        let line = format!("node {} ", cluster.id(node));
+        let knows = |other| {
+            fs::read_to_string(cluster.data_dir(other).join("births"))
+                .is_ok_and(|text| text.contains(&line))
+        };
+        wait::until("a witness", WIDE, || async {
+            (0..3).any(knows).then_some(())
+        })
+        .await
+        .expect("known");
+        cluster.kill(node);
+        fs::remove_dir_all(cluster.data_dir(node)).expect("removed");
+        cluster.spawn(node).expect("a process");
+        if node == last {
+            let (name, url) = (cluster.id(node).to_string(), cluster.url(leader));
+            says(&cluster, node, &format!("punctual cluster replace {name}")).await;
+            let replaced = || async {
+                let (code, ..) =
+                    Cluster::run(&["--server", &url, "cluster", "replace", &name]).ok()?;
+                (code == 0 || cluster.log_has(node, "this node votes")).then_some(())
+            };
+            wait::until("the command", WIDE, replaced)
+                .await
+                .expect("replaced");
+        }
+        says(&cluster, node, "this node votes").await;
+    }
+    // Two of the new ones are a majority, also after a start.
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.spawn(1).expect("a process");
+    let kept = api
+        .retry(Method::GET, &format!("{EXECUTIONS}/first"), None, WIDE)
+        .await;
+    kept.expect("an answer").success().expect("it is kept");
+}

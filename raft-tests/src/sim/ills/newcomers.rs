@@ -1,0 +1,116 @@
+//! Nodes that the cluster does not know: one that wants the place of a lost disk, and one that wants to do harm.
+
+use std::time::Duration;
+
+use punctual_base::record;
+use punctual_raft::{Consensus, Lane, drawn_id};
+use punctual_store::log::{LogVote, Position};
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use tokio::time::{sleep, timeout};
+
+use crate::sim::runtime::{scoped, spawn_in};
+use crate::sim::world::{World, address};
+
+/// Starts an empty node, which asks for the vote of its name. `None`: it never heard yes or no.
+async fn apply_for(world: &World, id: u64) -> Option<Result<(), u64>> {
+    world.add_slot(id);
+    world.start(id).await;
+    let (raft, scope) = (world.raft(id)?, world.scope_of(id)?);
+    let others = world
+        .inner
+        .founders
+        .values()
+        .map(|at| at.peer.clone())
+        .collect();
+    let asking = scoped(
+        scope,
+        async move { raft.take_place(address(id), others).await },
+    );
+    timeout(Duration::from_secs(120), asking).await.ok()
+}
+
+pub(super) async fn replace(world: &World, name: u64, rng: &mut SmallRng) {
+    let [early, new] = [(); 2].map(|()| drawn_id(name, rng.random()));
+    let answer = apply_for(world, early).await;
+    if answer != Some(Err(name)) {
+        return world
+            .observer()
+            .violation(format!("the name of living node {name}: {answer:?}"));
+    }
+    world.destroy(early);
+    world.destroy(name);
+    let (later, pause) = (world.clone(), rng.random_range(2_000..7_000));
+    world.spawn(async move {
+        sleep(Duration::from_millis(pause)).await;
+        if let Some(leader) = later.leader().filter(|id| *id != new) {
+            later.crash(leader);
+            later.start(leader).await;
+        }
+    });
+    let answer = apply_for(world, new).await;
+    super::acknowledge(world, 20).await;
+    let mut wanted: Vec<u64> = world
+        .inner
+        .founders
+        .keys()
+        .copied()
+        .filter(|id| *id != name)
+        .collect();
+    wanted.push(new);
+    for _ in 0..100 {
+        let voters = world.raft(new).map(|raft| raft.status().members.voters);
+        if answer == Some(Ok(())) && voters.is_some_and(|voters| voters.keys().eq(&wanted)) {
+            return;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    world
+        .observer()
+        .violation(format!("node {name} was not replaced: {answer:?}"));
+}
+
+/// Terms within reach are not drawn: whoever knows the secret is believed in those.
+pub(super) async fn harass(world: &World, rng: &mut SmallRng) {
+    for _ in 0..300 {
+        let nodes = world.options().nodes;
+        let (from, term) = match rng.random() {
+            true => (99, rng.random_range(1 << 21..1 << 53)),
+            false => (
+                rng.random_range(1..=nodes),
+                u64::MAX >> rng.random_range(0..11),
+            ),
+        };
+        let vote = LogVote {
+            term,
+            leader: from,
+            committed: rng.random(),
+        };
+        let at = Position {
+            term,
+            leader: from,
+            index: rng.random::<u64>() >> rng.random_range(0..64),
+        };
+        // Appends, votes and snapshots all begin with these two fields.
+        let variant: u32 = [0, 1, 4][rng.random_range(0..3)];
+        let mut request = Vec::new();
+        record::encode(&(variant, 2_u8, vote, Some(at)), &mut request).expect("plain numbers");
+        request.truncate(rng.random_range(0..request.len() * 4));
+        if let Some((scope, handler)) = world.inner.network.handler(rng.random_range(1..=nodes)) {
+            drop(spawn_in(
+                scope,
+                handler.handle(from, Lane::Control, request.into()),
+            ));
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    let rafts = world.running().into_iter().filter_map(|id| world.raft(id));
+    if let Some(term) = rafts
+        .map(|raft| raft.status().term)
+        .find(|term| *term > 1_000)
+    {
+        world
+            .observer()
+            .violation(format!("a stranger moved the term to {term}"));
+    }
+}

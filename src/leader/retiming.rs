@@ -1,0 +1,140 @@
+//! After a correction of the clock: the walk over all that waits for a calendar time.
+//!
+//! Callers: the office, as it begins. Invariants:
+//! 1. Each row says by which offset it goes, so the walk keeps no place: the next office begins anew and passes over what is done.
+//! 2. Nothing fires early meanwhile: what comes up under an old offset is retimed instead.
+//! 3. One page is under way at a time, in the lane of the API.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use crate::firing::{self, Task};
+use crate::handle::Shared;
+use crate::inbox::Message;
+use crate::proposer::Parcel;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::rt::{AbortOnDrop, blocking};
+use punctual_base::time::Timestamp;
+use punctual_model::command::admin::CorrectClock;
+use punctual_model::command::executions::ProcessDue;
+use punctual_model::command::outcome::Outcome;
+use punctual_model::command::{Command, Envelope};
+use punctual_model::due::{DueEntry, DueKind};
+use punctual_model::execution::Execution;
+use punctual_store::{Direction, Family, KeyRange, keys, value};
+
+/// Rows of a page.
+const PAGE: usize = 128;
+
+/// Begins the walk, if the last one has not come to its end.
+pub(crate) fn start(shared: &Arc<Shared>) -> Option<AbortOnDrop> {
+    let resident = shared.replica.resident();
+    let offset = resident
+        .cluster
+        .retiming
+        .then(|| resident.cluster.corrections.offset())?;
+    drop(resident);
+    let (walking, office) = (Arc::clone(shared), shared.inbox.office());
+    let task = async move {
+        if let Err(fault) = walk(&walking, office, offset).await {
+            walking.inbox.push_result(office, Message::Failed(fault));
+        }
+    };
+    Some(shared.runtime.spawn("retiming", Box::pin(task)).into())
+}
+
+async fn walk(shared: &Arc<Shared>, office: u64, offset: i64) -> Result<(), Fault> {
+    tracing::warn!(
+        corrected_ms = -offset,
+        "the clock was set: planning schedules and due times anew"
+    );
+    for tag in [keys::STATUS, keys::EXECUTION] {
+        let mut left = Some(KeyRange::prefix(&[tag]));
+        while let Some(range) = left.clone() {
+            let reading = Arc::clone(shared);
+            let Some(read) = blocking(shared.runtime.as_ref(), move || page(&reading, range)).await
+            else {
+                return Ok(());
+            };
+            let (parcels, rest) = read?;
+            match carry(shared, office, parcels).await {
+                Some(true) => left = rest,
+                Some(false) => {}
+                None => return Ok(()),
+            }
+        }
+    }
+    carry(shared, office, vec![pack(CorrectClock { offset }.into())?]).await;
+    Ok(())
+}
+
+/// Whether none was refused because its row had changed; `None`: the office is over.
+async fn carry(shared: &Shared, office: u64, parcels: Vec<Parcel>) -> Option<bool> {
+    if parcels.is_empty() {
+        return Some(true);
+    }
+    let (reply, answers) = oneshot::channel();
+    shared
+        .inbox
+        .push_result(office, Message::Submit { parcels, reply });
+    let answers = answers.await.ok()?.ok()?;
+    Some(
+        !answers
+            .iter()
+            .any(|answer| matches!(answer.outcome, Outcome::Refused(_))),
+    )
+}
+
+fn pack(command: Command) -> Result<Parcel, Fault> {
+    Parcel::pack(&Envelope::leader(command)).map_err(Fault::invariant)
+}
+
+/// The commands for the first rows of `range`, and what is left of it. Blocks on the disk.
+fn page(shared: &Shared, range: KeyRange) -> Result<(Vec<Parcel>, Option<KeyRange>), Fault> {
+    let corrections = shared.replica.resident().cluster.corrections.clone();
+    let (view, _, _) = shared.replica.view();
+    let (mut rows, mut unread) = (Vec::new(), None);
+    view.scan(Family::Live, &range, Direction::Forward, &mut |key, row| {
+        if rows.len() == PAGE {
+            unread = Some(key.to_vec());
+            return ControlFlow::Break(());
+        }
+        rows.push((key.to_vec(), row.to_vec()));
+        ControlFlow::Continue(())
+    })?;
+    let (mut tasks, mut items) = (Vec::new(), Vec::new());
+    for (key, row) in rows {
+        if let Some(name) = key.strip_prefix(&[keys::STATUS]) {
+            tasks.extend(task_of(name));
+            continue;
+        }
+        let mut execution: Execution = value::decode(&row)?;
+        if execution.retime(&corrections) {
+            items.extend(execution.due_key.map(|key| DueEntry {
+                key,
+                tenant: execution.tenant,
+                kind: DueKind::Execution,
+                id: execution.id.to_string(),
+            }));
+        }
+    }
+    // At that time nothing is due: firing stays with the office.
+    let plotted = firing::plot(&shared.replica, &shared.rules, Timestamp::MIN, tasks)?;
+    let mut parcels: Vec<Parcel> = plotted.into_iter().filter_map(|one| one.parcel).collect();
+    if !items.is_empty() {
+        parcels.push(pack(ProcessDue { items }.into())?);
+    }
+    Ok((parcels, unread.map(|from| KeyRange { from, ..range })))
+}
+
+fn task_of(name: &[u8]) -> Option<Task> {
+    let (tenant, id) = name.split_first_chunk()?;
+    let id = ScheduleId::new(str::from_utf8(id).ok()?).ok()?;
+    Some(Task {
+        owner: (TenantNo(u32::from_be_bytes(*tenant)), id),
+        entry: None,
+    })
+}

@@ -1,0 +1,124 @@
+//! Who this node is to the others: the number in its configuration, or one that it draws because that belongs to a lost disk.
+//!
+//! Callers: `node::assemble`. Invariant: the id is on disk before Raft starts, and never changes. A node with a drawn id founds nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::config::ServeConfig;
+use crate::node::certificates::Certificates;
+use crate::node::settings::{members, own_address};
+use crate::node::stop::{end_process_refused, end_process_taken};
+use crate::node::{DataDir, NodeError};
+use punctual_base::rt::{AbortOnDrop, Runtime};
+use punctual_raft::net::{Presence, Refusal, Refusals, Standing, TcpTransport, introduce};
+use punctual_raft::{TokioNode, drawn_id, name_of};
+use punctual_state::replica::Replica;
+use punctual_store::log::births::Births;
+use punctual_store::log::identity::Identity;
+
+pub(super) const fn is_drawn(config: &ServeConfig) -> bool {
+    config.node_id != name_of(config.node_id)
+}
+
+/// Claims the data directory. Answers `config` with the node's id in the place of its `node_id`.
+pub(super) async fn identify(
+    mut config: ServeConfig,
+    data: &DataDir,
+    replica: &Arc<Replica>,
+    tls: &Certificates,
+    rt: &Arc<dyn Runtime>,
+) -> Result<ServeConfig, NodeError> {
+    let name = config.node_id;
+    let can_prove = config.peer_secrets.are_set() || tls.peers.is_some();
+    match Identity::read(data.path())? {
+        Some(own) if name_of(own.node) == name => config.node_id = own.node,
+        None if can_prove && !config.join => {
+            let mut asking = presence(&config, data, replica, tls, rt.as_ref())?;
+            asking.on_refused = Arc::new(|_, _| {});
+            let refusals = Arc::clone(&asking.refusals);
+            introduce(
+                &TcpTransport::new(asking, Arc::clone(rt)),
+                name,
+                &members(&config),
+            )
+            .await;
+            // One witness is enough: a drawn id is never unsafe.
+            if refusals
+                .lock()
+                .values()
+                .any(|said| *said == Refusal::Replaced)
+            {
+                config.node_id = drawn_id(name, rt.random_u64());
+                tracing::warn!(
+                    id = config.node_id,
+                    "the cluster knows node {name} by another data directory: asking for its place under a new id"
+                );
+            }
+        }
+        _ => {}
+    }
+    for own in config.peers.iter_mut().filter(|peer| peer.id == name) {
+        own.id = config.node_id;
+    }
+    let identity = Identity {
+        cluster: config.cluster_name.clone(),
+        node: config.node_id,
+    };
+    identity.claim(data.path())?;
+    Ok(config)
+}
+
+/// Lets a node with a drawn id ask for the vote of its name, until it has it.
+pub(super) fn take_place(
+    config: &ServeConfig,
+    node: &Arc<TokioNode>,
+    rt: &dyn Runtime,
+) -> Option<AbortOnDrop> {
+    let others = config.peers.iter().filter(|peer| peer.id != config.node_id);
+    let others: Vec<_> = others.map(|peer| peer.peer_addr.clone()).collect();
+    if !is_drawn(config) || others.is_empty() {
+        return None;
+    }
+    let (node, own) = (Arc::clone(node), own_address(config));
+    let task = async move {
+        if let Err(holder) = node.take_place(own, others).await {
+            end_process_taken(holder);
+        }
+    };
+    Some(rt.spawn("replacement", Box::pin(task)).into())
+}
+
+pub(super) fn presence(
+    config: &ServeConfig,
+    data: &DataDir,
+    replica: &Arc<Replica>,
+    tls: &Certificates,
+    rt: &dyn Runtime,
+) -> Result<Presence, NodeError> {
+    let births = Arc::new(Births::open(data.path(), rt.random_u64())?);
+    let (told, known) = (config.clone(), Arc::clone(&births));
+    let state = Arc::clone(replica);
+    let founders: BTreeSet<u64> = match is_drawn(config) || (config.join && config.peers.is_empty())
+    {
+        true => BTreeSet::new(),
+        false => members(config).into_keys().collect(),
+    };
+    Ok(Presence {
+        id: config.node_id,
+        cluster: config.cluster_name.clone(),
+        births,
+        secrets: config.peer_secrets.clone(),
+        tls: tls.peers.clone().map(|tls| tls as _),
+        standing: Arc::new(move || {
+            let state = state.resident();
+            Standing {
+                level: state.cluster.level(),
+                cluster_id: state.cluster.id,
+                ..Standing::of(&state.as_applied(), &founders)
+            }
+        }),
+        refusals: Refusals::default(),
+        on_refused: Arc::new(move |why, by| end_process_refused(&told, why, by, known.last_node())),
+    })
+}

@@ -1,0 +1,89 @@
+//! Where a schedule goes on after the clock was set.
+//!
+//! Callers: the leader. Invariant: a rule keeps either its spacing or its times of day. What a forward correction leaps over is
+//! left to the misfire policy.
+
+use crate::{follow, seen};
+use punctual_base::rule::When;
+use punctual_base::time::corrections::Corrections;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::Compiled;
+use punctual_model::command::schedules::{Plan, RetimeSchedule};
+use punctual_model::schedule::{Planned, Schedule, ScheduleStatus};
+
+/// A shorter `every` is a pulse, which must not stop for as long as the clock went back. From here on its anchor means a time of day.
+const PULSE_BELOW: Millis = Millis::hours(1);
+
+/// `None`: the schedule goes by the latest correction already.
+#[must_use]
+pub fn plan_retime(
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+    compiled: &Compiled,
+    corrections: &Corrections,
+) -> Option<RetimeSchedule> {
+    let by = status.offset - corrections.offset();
+    let set_to = corrections.shown(corrections.latest().filter(|_| by != 0)?);
+    let (plan, shift) = match spaced(schedule, status, by, set_to) {
+        Some((plan, shift)) => (plan, Some(shift)),
+        None => (by_calendar(status, compiled, set_to), None),
+    };
+    Some(RetimeSchedule {
+        tenant: schedule.tenant,
+        id: schedule.id.clone(),
+        seen: seen(schedule, status),
+        seen_next: status.next,
+        plan,
+        shift,
+    })
+}
+
+/// The plan of a rule that keeps its spacing, and how far its times move. One that waits for its start or for the end of
+/// excluded dates waits for a calendar time.
+fn spaced(
+    schedule: &Schedule,
+    status: &ScheduleStatus,
+    by: i64,
+    set_to: Timestamp,
+) -> Option<(Plan, i64)> {
+    let rule = &schedule.spec.rule;
+    let shift = match rule.when {
+        When::AfterEnd(_) => by,
+        When::Every { every, anchor } => {
+            let is_running = anchor <= status.cursor
+                && status
+                    .next
+                    .is_none_or(|next| next.nominal_at.since(status.cursor) <= every);
+            // No nominal time comes twice: workers tell occurrences apart by them.
+            let repeats = by < 0 && by.unsigned_abs().is_multiple_of(every.0);
+            (every < PULSE_BELOW && is_running).then_some(by + i64::from(repeats))?
+        }
+        _ => return None,
+    };
+    let next = status.next.map(|next| Planned {
+        nominal_at: next.nominal_at.shifted(shift),
+        due_at: next.due_at.shifted(shift),
+    });
+    let has_begun = rule
+        .start_at
+        .is_none_or(|at| at <= status.cursor.min(set_to));
+    let is_over = rule
+        .end_at
+        .zip(next)
+        .is_some_and(|(end, next)| next.nominal_at > end);
+    // An edit since the correction has planned by the new time already.
+    let is_edited = status.cursor.shifted(by) > set_to;
+    let cursor = status.cursor.shifted(shift);
+    (has_begun && !is_over && !is_edited).then_some((Plan { cursor, next }, shift))
+}
+
+fn by_calendar(status: &ScheduleStatus, compiled: &Compiled, set_to: Timestamp) -> Plan {
+    let (cursor, mut next) = (status.cursor.min(set_to), status.next);
+    if cursor < status.cursor && compiled.after_end().is_none() {
+        next = follow(compiled, cursor).next;
+        while let Some(last) = next.and_then(|next| status.ran_until(next.nominal_at)) {
+            next = follow(compiled, last).next;
+        }
+    }
+    Plan { cursor, next }
+}

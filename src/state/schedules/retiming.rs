@@ -1,0 +1,64 @@
+//! A schedule follows a correction of the clock. Callers: `state::apply`, for the leader.
+
+use super::put::keep_former;
+use super::{disarm, follow, is_used_up, leads_on, load, seen, store, store_status};
+use crate::apply::{Apply, Verdict};
+use crate::context::Context;
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use punctual_base::ids::TenantNo;
+use punctual_base::rule::When;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::command::schedules::RetimeSchedule;
+use punctual_model::schedule::ScheduleState;
+
+impl Apply for RetimeSchedule {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, rows: &mut Rows<'_>) {
+        rows.schedule(Some(self.tenant), &self.id);
+    }
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let Some((mut schedule, mut status)) = load(context, self.tenant, &self.id)? else {
+            return Ok(Err(Refusal::Superseded));
+        };
+        let offset = context.state.cluster.corrections.offset();
+        let is_as_read = (self.seen, self.seen_next) == (seen(&schedule, &status), status.next);
+        if status.offset == offset || !is_as_read || !leads_on(&self.plan, None) {
+            return Ok(Err(Refusal::Superseded));
+        }
+        disarm(context, &schedule, &mut status);
+        status.offset = offset;
+        status.catching_up = None;
+        match self.shift {
+            Some(_) => status.ran.clear(),
+            None => status.ran.extend(status.unlisted_run()),
+        }
+        // Its last time was skipped by the wrong clock, and is still to come.
+        let has_future = self.plan.next.is_some() && !is_used_up(&schedule, &status);
+        if has_future && matches!(status.state, ScheduleState::Completed { .. }) {
+            status.state = ScheduleState::Active;
+        }
+        follow(context, &schedule, &mut status, &self.plan);
+        if let (Some(shift), &When::Every { every, anchor }) =
+            (self.shift, &schedule.spec.rule.when)
+        {
+            keep_former(context, &schedule)?;
+            // No rule begins before 1970; a later point of the same grid does as well.
+            let anchor = anchor.shifted(shift);
+            let early = Timestamp::EPOCH.since(anchor).0;
+            let anchor = anchor.plus(Millis(early.next_multiple_of(every.0.max(1))));
+            schedule.spec.rule.when = When::Every { every, anchor };
+            schedule.generation = schedule.generation.saturating_add(1);
+            (schedule.revision, schedule.updated_at) = (context.revision(), context.now);
+            store(context, &schedule, &status)?;
+        } else {
+            store_status(context, &schedule, &status)?;
+        }
+        Ok(Ok(Outcome::Done))
+    }
+}
