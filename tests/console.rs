@@ -138,6 +138,32 @@ fn started(data: &tempfile::TempDir, words: &[&str]) -> (Process, Browser) {
 }
 
 #[test]
+fn a_minute_of_the_forecast_leads_to_its_schedules() {
+    let data = tempfile::tempdir().expect("a directory");
+    let (_node, browser) = started(&data, &["--dev"]);
+    let fields = [
+        ("idempotency-key", "k"),
+        ("/schedule_id", "hourly"),
+        ("/rule/cron", "7 * * * *"),
+    ];
+    assert_eq!(
+        browser
+            .post("/do/createSchedule?tenant=default", &fields)
+            .status,
+        303
+    );
+    let day = browser.get("/forecast").body;
+    let (_, link) = day.rsplit_once("href=\"?at=").expect("a minute");
+    let (at, _) = link.split_once('"').expect("its end");
+    assert!(at.contains(":07:00"), "{at}");
+    let minute = browser.get(&format!("/forecast?at={at}")).body;
+    assert!(
+        minute.contains("1 occurrence in") && minute.contains("/schedules/hourly"),
+        "{minute}"
+    );
+}
+
+#[test]
 fn a_schedule_is_tried_made_run_and_edited_with_forms() {
     let data = tempfile::tempdir().expect("a directory");
     let (_node, browser) = started(&data, &["--dev"]);

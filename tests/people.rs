@@ -114,6 +114,23 @@ fn the_pages_on_feed_and_history_do_what_they_say() {
 }
 
 #[test]
+fn the_page_about_calendars_does_what_it_shows() {
+    let (node, mut said) = (Node::start(), String::new());
+    for block in include_str!("../docs/calendars.md")
+        .split("```console\n")
+        .skip(1)
+    {
+        for line in block.lines().take_while(|line| *line != "```") {
+            match line.strip_prefix("$ ") {
+                Some(command) => said = node.shell(command),
+                None => assert!(said.contains(line), "{line}\n{said}"),
+            }
+        }
+    }
+    assert!(said.contains("payroll"));
+}
+
+#[test]
 fn what_failed_is_seen_and_runs_again() {
     let node = Node::start();
     node.shell(

@@ -359,7 +359,7 @@ fn body_revision(text: &str) -> Result<Revision, Error> {
     })
 }
 
-fn no_name(what: &str, code: Code, why: &punctual_base::ids::InvalidName) -> Error {
+pub(crate) fn no_name(what: &str, code: Code, why: &punctual_base::ids::InvalidName) -> Error {
     Error {
         code,
         ..Error::parameter(format!("path:{what}"), format!("the name {why}"))

@@ -61,8 +61,8 @@ use crate::pages::Pages;
 use crate::routes::Routes;
 use crate::tls::Tls;
 use punctual_base::rt::Runtime;
-use punctual_calendar::ZoneData;
 use punctual_leader::Leader;
+use punctual_leader::compiler::Compiler;
 use punctual_raft::{Consensus, Forward};
 use punctual_state::replica::Replica;
 
@@ -100,8 +100,6 @@ pub struct Parts {
     pub forward: Arc<dyn Forward>,
     /// Tasks, clock, randomness.
     pub runtime: Arc<dyn Runtime>,
-    /// Zone data in use.
-    pub zones: ZoneData,
     /// Free space on the disk of the data directory, for metrics and [`ApiConfig::disk_reserve`].
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     /// What clients and other nodes are shown: metrics say when the first runs out.
@@ -117,10 +115,10 @@ pub struct Api {
     pub replica: Arc<Replica>,
     pub forward: Arc<dyn Forward>,
     pub runtime: Arc<dyn Runtime>,
-    pub zones: ZoneData,
     pub free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub tls: Vec<Arc<Tls>>,
     pub config: ApiConfig,
+    compiler: Compiler,
     routes: Routes,
     document: OnceLock<Bytes>,
     metrics: Metrics,
@@ -147,7 +145,7 @@ impl Api {
             replica: parts.replica,
             forward: parts.forward,
             runtime: parts.runtime,
-            zones: parts.zones,
+            compiler: Compiler::default(),
             free_bytes: parts.free_bytes,
             tls: parts.tls,
             config: parts.config,

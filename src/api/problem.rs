@@ -68,6 +68,7 @@ codes! {
     QueueNotFound: "queue_not_found", 404, false, "The queue does not exist.";
     KeyNotFound: "key_not_found", 404, false, "The concurrency key has no limits and no work.";
     ScheduleNotFound: "schedule_not_found", 404, false, "The schedule does not exist.";
+    CalendarNotFound: "calendar_not_found", 404, false, "The calendar does not exist.";
     ExecutionNotFound: "execution_not_found", 404, false, "The execution does not exist.";
     OperationNotFound: "operation_not_found", 404, false, "There is no such operation.";
     WorkerNotFound: "worker_not_found", 404, false, "The leader has not seen this worker.";
@@ -80,6 +81,7 @@ codes! {
     Overlap: "overlap", 409, false, "An execution of the schedule is open.";
     DependencyNotFound: "dependency_not_found", 422, false, "An execution to run after does not exist.";
     DependencyUnmet: "dependency_unmet", 409, false, "An execution to run after has not ended as it must.";
+    CalendarInUse: "calendar_in_use", 409, false, "A schedule names the calendar.";
     ScheduleCompleted: "schedule_completed", 409, false, "The schedule is completed.";
     NotFinal: "not_final", 409, false, "The execution is not final.";
     AlreadyFinal: "already_final", 409, false, "The execution is final.";

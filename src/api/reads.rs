@@ -174,28 +174,35 @@ fn long_retries(spec: &ScheduleSpec, rule: &Compiled, next: Timestamp) -> Option
 }
 
 impl Api {
-    /// A stored rule, ready to be asked.
+    /// A stored rule as its schedule is planned, ready to be asked.
     ///
     /// # Errors
-    /// `internal`: a stored rule compiles, unless the zone data lost its zone.
-    pub fn compiled(&self, tenant: &TenantId, row: &Schedule) -> Result<Compiled, Error> {
-        let name = identity(tenant, &row.id);
-        Compiled::new(&row.spec.rule, &self.zones, &name).map_err(|errors| {
-            let why = errors.first().map(ToString::to_string).unwrap_or_default();
-            let detail = format!("the stored rule of {name} does not compile: {why}");
-            Error::new(Code::Internal, detail)
-        })
+    /// `internal`: a stored rule compiles.
+    pub fn compiled(
+        &self,
+        resident: &Resident,
+        tenant: &TenantId,
+        (row, status): (&Schedule, &ScheduleStatus),
+    ) -> Result<Compiled, Error> {
+        self.compiler
+            .stored(&resident.almanac, tenant, row, status.basis)
+            .map_err(|why| {
+                let name = identity(tenant, &row.id);
+                let detail = format!("the stored rule of {name} does not compile: {why}");
+                Error::new(Code::Internal, detail)
+            })
     }
 
     /// Nominal times of a schedule that have passed, that nothing will run, and that are not written down yet.
     #[must_use]
     pub fn lapsed(
         &self,
+        resident: &Resident,
         tenant: &TenantId,
         (row, status): (&Schedule, &ScheduleStatus),
         now: Timestamp,
     ) -> Vec<SkipRecord> {
-        let compiled = self.compiled(tenant, row);
+        let compiled = self.compiled(resident, tenant, (row, status));
         let lapsed = compiled.map(|c| punctual_planner::lapsed(row, status, &c, now.shown()));
         lapsed.unwrap_or_default()
     }
@@ -210,7 +217,7 @@ impl Api {
         open: wire::OpenCounts,
         is_basic: bool,
     ) -> wire::Schedule {
-        let compiled = self.compiled(tenant, row).ok();
+        let compiled = self.compiled(resident, tenant, (row, status)).ok();
         let local = |at: Timestamp| compiled.as_ref().map(|c| c.local(at));
         let mut warnings = compiled
             .as_ref()
@@ -261,7 +268,7 @@ impl Api {
         if !call.rights.reaches_work_in(&reader, row.queue) {
             return Err(Refusal::ScheduleNotFound.into());
         }
-        for record in self.lapsed(tenant, (&row, &status), now) {
+        for record in self.lapsed(&reader, tenant, (&row, &status), now) {
             let total = status.skipped.entry(record.reason).or_default();
             *total = total.saturating_add(record.count);
         }
@@ -281,7 +288,11 @@ impl Api {
             .told(Revision::new(row.incarnation, 0))
             .and(shown.incarnation);
         if let Some(told) = shown.status.as_mut().filter(|_| call.rehearsal.is_some()) {
-            told.upcoming = upcoming(status.next, &self.compiled(tenant, &row)?, UPCOMING);
+            told.upcoming = upcoming(
+                status.next,
+                &self.compiled(&reader, tenant, (&row, &status))?,
+                UPCOMING,
+            );
         }
         Ok((shown, row.revision))
     }

@@ -18,7 +18,6 @@ use crate::{Api, ApiConfig, Parts};
 use punctual_base::ids::{ExecutionId, TenantNo, WorkerId};
 use punctual_base::rt::TokioRuntime;
 use punctual_base::time::{Clock, Millis, Timestamp};
-use punctual_calendar::ZoneData;
 use punctual_leader::Claim;
 use punctual_leader::testing::{Cluster, PausedClock, a_claim};
 use punctual_raft::{
@@ -266,7 +265,6 @@ fn api_over(
         replica: cluster.replica(),
         forward: Arc::<Wire>::clone(wire),
         runtime: Arc::new(runtime),
-        zones: ZoneData::bundled(),
         free_bytes: Box::new(move || Some(free.load(Ordering::SeqCst))),
         tls: Vec::new(),
         config: ApiConfig {

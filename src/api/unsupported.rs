@@ -15,17 +15,4 @@ pub const CALLS: &[(&str, &str, &str)] = &[
         "/v1/tenants/{tenant}/keys/{key}:resume",
         "pauses of concurrency keys (set max_leased to 0)",
     ),
-    (
-        "PUT",
-        "/v1/tenants/{tenant}/calendars/{calendar}",
-        "named calendars",
-    ),
-    (
-        "GET",
-        "/v1/tenants/{tenant}/calendars/{calendar}",
-        "named calendars",
-    ),
-    ("GET", "/v1/tenants/{tenant}/calendars", "named calendars"),
-    ("GET", "/v1/tzdata", "zone data releases by API"),
-    ("PUT", "/v1/tzdata", "zone data releases by API"),
 ];

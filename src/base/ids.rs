@@ -77,6 +77,11 @@ name_type!(
     check_name
 );
 name_type!(
+    /// A calendar's name, unique in its tenant.
+    CalendarId,
+    check_name
+);
+name_type!(
     /// An execution's name, unique in its tenant; minted ones are unique in the cluster ([`ExecutionId::mint`]).
     ExecutionId,
     check_name

@@ -70,7 +70,7 @@ bounds! {
     NAME_CHARACTERS: 1 ..= 128 "characters", "Name of a tenant, queue, schedule or execution; also a kind.";
     WORKER_ID_CHARACTERS: 1 ..= 200 "characters", "Name of a worker.";
     KEY_BYTES: 1 ..= 256 "bytes", "Concurrency, unique and idempotency keys.";
-    DESCRIPTION_BYTES: 0 ..= 1_024 "bytes", "Description of a schedule.";
+    DESCRIPTION_BYTES: 0 ..= 1_024 "bytes", "Description of a schedule or calendar.";
     REASON_BYTES: 0 ..= 1_024 "bytes", "Reason of a change.";
     LABELS: 0 ..= 32 "items", "Labels, and requirements, of one object.";
     LABEL_KEY_BYTES: 1 ..= 63 "bytes", "Key of a label.";
@@ -96,6 +96,23 @@ bounds! {
     MAX_OCCURRENCES: 1 ..= 9_007_199_254_740_991 "items", "`rule.max_occurrences`.";
     JITTER_MS: 0 ..= 604_800_000 "ms", "`rule.jitter`.";
     EXCLUDE_DATES: 0 ..= 1_000 "items", "`rule.exclude_dates`.";
+    RULE_CALENDARS: 0 ..= 8 "items", "`rule.calendars`.";
+    ROLL_DAYS: 1 ..= 31 "items", "Days by which `rule.roll` moves an occurrence.";
+    ROLL_TIMES: 1 ..= 24 "items", "Occurrences of a day that `rule.roll` moves.";
+    CALENDARS: 0 ..= 1_000 "items", "Calendars of the cluster.";
+    TENANT_CALENDARS: 0 ..= 100 "items", "Calendars of a tenant.";
+    CALENDAR_DATES: 0 ..= 1_000 "items", "Excluded dates, and included dates, of a calendar.";
+    CALENDAR_RULES: 0 ..= 50 "items", "Excluding rules, and including rules, of a calendar.";
+    CALENDAR_RULE_BYTES: 1 ..= 64 "bytes", "A rule of a calendar.";
+    CALENDAR_GENERATIONS: 1 ..= 10 "items", "Definitions of a calendar that are kept.";
+    ZONES: 1 ..= 2_000 "items", "Time zones of a release.";
+    ZONE_FILE_BYTES: 1 ..= 65_536 "bytes", "TZif file of a time zone.";
+    MOVES_EXAMINED: 1 ..= 10_000 "items", "Schedules that one dry run of a calendar or of zone data examines; it ends with a cursor.";
+    MOVES_AHEAD_MS: 0 ..= 31_622_400_000 "ms", "How far ahead such a dry run looks.";
+    FORECAST_MINUTES: 1 ..= 1_440 "items", "Minutes of a forecast.";
+    FORECAST_SAMPLE: 1 ..= 10_000 "items", "Schedules that a forecast computes, about; of more it takes a sample.";
+    FORECAST_NAMES: 1 ..= 1_000_000 "items", "Schedules from which a forecast draws its sample, about.";
+    FORECAST_LISTED: 0 ..= 100 "items", "Schedules that a forecast names.";
     EVERY_MS: 1_000 ..= 315_360_000_000 "ms", "`rule.every`.";
     CRON_CHARACTERS: 1 ..= 1_000 "characters", "A cron expression.";
     RRULE_BYTES: 1 ..= 8_000 "bytes", "`rule.rrule`.";
@@ -156,6 +173,13 @@ fields! {
     AdvanceClock { by: CLOCK_ADVANCE_MS, }
     Backfill { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
     Brake { max_failed: BRAKE_FAILED, window: BRAKE_WINDOW, probe_every: PROBE_EVERY_MS, ramp: RAMP_MS, }
+    Calendar {
+        description: DESCRIPTION_BYTES,
+        exclude_rules: CALENDAR_RULES,
+        include_rules: CALENDAR_RULES,
+        exclude_dates: CALENDAR_DATES,
+        include_dates: CALENDAR_DATES,
+    }
     Claim {
         worker_id: WORKER_ID_CHARACTERS,
         request_id: REQUEST_ID_CHARACTERS,
@@ -229,6 +253,7 @@ fields! {
         max_occurrences: MAX_OCCURRENCES,
         jitter: JITTER_MS,
         exclude_dates: EXCLUDE_DATES,
+        calendars: RULE_CALENDARS,
     }
     Schedule {
         schedule_id: NAME_CHARACTERS,

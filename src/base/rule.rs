@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::date::CivilDate;
 use crate::time::{Millis, Timestamp};
-pub use crate::vocabulary::{DayMatch, Dialect, DstGap, DstOverlap};
+pub use crate::vocabulary::{DayMatch, Dialect, DstGap, DstOverlap, Roll};
 
 /// When a schedule fires. Fields that do not apply to a kind of rule keep their default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,8 @@ pub struct RuleSpec {
     pub calendars: Vec<String>,
     /// Local dates without occurrences, in the rule's zone.
     pub exclude_dates: Vec<CivilDate>,
+    /// Where occurrences on excluded dates move; `None`: they are skipped.
+    pub roll: Option<Roll>,
 }
 
 impl RuleSpec {
@@ -58,8 +60,47 @@ impl RuleSpec {
             jitter: Millis::ZERO,
             calendars: Vec::new(),
             exclude_dates: Vec::new(),
+            roll: None,
         }
     }
+
+    /// Whether zone data may move its times. A cron prefix or a `TZID` names a zone too.
+    #[must_use]
+    pub fn may_name_zone(&self) -> bool {
+        self.time_zone.is_some()
+            || matches!(&self.when, When::Cron(text) | When::Rrule(text) if text.contains('='))
+    }
+}
+
+/// The local dates that a named calendar excludes. Of its four lists, a later one overrides an earlier one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CalendarSpec {
+    pub description: String,
+    /// Days of every year, as `25 DEC *` or `easter+1`.
+    pub exclude_rules: Vec<String>,
+    pub include_rules: Vec<String>,
+    pub exclude_dates: Vec<CivilDate>,
+    pub include_dates: Vec<CivilDate>,
+}
+
+/// One time zone as it is replicated: small enough that a whole release fits into one command.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ZoneTable {
+    /// Local time minus UTC at the end of 1969, in seconds.
+    pub first: i64,
+    /// Instant and new offset, in seconds and in order.
+    pub changes: Vec<(i64, i64)>,
+    /// The POSIX rule that gives the changes after those; empty: there are none.
+    pub tail: String,
+}
+
+/// A release of the IANA time zone database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneRelease {
+    /// Such as `2026f`.
+    pub name: String,
+    /// Each table with the names that have it.
+    pub zones: Vec<(ZoneTable, Vec<String>)>,
 }
 
 /// The kinds of rule. Exactly one field of the HTTP form names it.

@@ -63,6 +63,14 @@ words! {
         Both: "both",
     }
 
+    /// Where an occurrence on an excluded date moves.
+    enum Roll {
+        /// It runs on the next included day, at the same local time.
+        Next: "next",
+        /// It runs on the previous included day, at the same local time.
+        Previous: "previous",
+    }
+
     /// What to do with occurrences that are later than the threshold.
     enum Misfire = FireLatest {
         /// None of the gap runs.

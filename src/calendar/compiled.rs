@@ -3,15 +3,16 @@
 //! Purpose: check a [`RuleSpec`] once, completely, and keep what the questions need; the questions
 //! are in `query`.
 //! Callers: leader (planning), API (validation, preview), CLI.
-//! Invariants: pure; a compiled rule has at least one occurrence at some time (`after_end`
+//! Invariants: pure; a checked rule has at least one occurrence at some time (`after_end`
 //! excepted, which has them when executions end); compiling the same spec with the same release and
 //! identity gives an equal rule.
 
 use std::sync::Arc;
 
-use super::civil::{Wall, day_of_date};
+use super::civil::Wall;
 use super::cron::labels::Labels;
 use super::cron::{Expr, parse};
+use super::days::{CalendarDays, Exclusions, NONE};
 use super::error::{Code, RuleError};
 use super::fires::ClockPolicy;
 use super::instant;
@@ -19,16 +20,11 @@ use super::interval::Interval;
 use super::repeat::{CalendarRepeat, Repeat};
 use super::rrule::{self, Rrule};
 use super::stable_hash::Seed;
-use super::unsupported::Feature;
 use super::zone::Zone;
 use super::zone_data::ZoneData;
 use punctual_base::limits;
-use punctual_base::rule::{DayMatch, Dialect, RuleSpec, When};
-use punctual_base::time::date::CivilDate;
+use punctual_base::rule::{DayMatch, Dialect, Roll, RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp, duration};
-
-/// Excluded dates of one rule at most, those of its calendars included.
-pub const EXCLUDED_MAX: usize = 10_000;
 
 /// A rule, checked and bound to a zone and to the identity of its schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +37,8 @@ pub struct Compiled {
     pub(super) from: i64,
     /// No occurrence after this instant, in milliseconds.
     pub(super) until: i64,
-    /// Sorted day counts.
-    pub(super) excluded: Box<[i64]>,
+    pub(super) excluded: Exclusions,
+    pub(super) roll: Option<Roll>,
     pub(super) jitter: i64,
     pub(super) seed: Seed,
     pub(super) max_occurrences: Option<u64>,
@@ -79,7 +75,7 @@ impl CronRule {
 }
 
 /// The dates of a named calendar, if the tenant has it.
-pub type CalendarDates<'a> = dyn Fn(&str) -> Option<Vec<CivilDate>> + 'a;
+pub type Calendars<'a> = dyn Fn(&str) -> Option<Arc<CalendarDays>> + Sync + 'a;
 
 impl Compiled {
     /// Checks and compiles a rule. `identity` is `tenant/schedule`; it feeds `H` and jitter.
@@ -87,9 +83,6 @@ impl Compiled {
     /// # Errors Everything found wrong, never empty. A rule that is merely over is no error; one
     /// that has no occurrence at any time is (`no_future_occurrence`).
     pub fn new(spec: &RuleSpec, zones: &ZoneData, identity: &str) -> Result<Self, Vec<RuleError>> {
-        if !spec.calendars.is_empty() {
-            return Err(vec![Feature::NamedCalendars.refuse("/calendars")]);
-        }
         Self::with_calendars(spec, zones, identity, &|_| None)
     }
 
@@ -101,12 +94,29 @@ impl Compiled {
         spec: &RuleSpec,
         zones: &ZoneData,
         identity: &str,
-        calendars: &CalendarDates<'_>,
+        calendars: &Calendars<'_>,
+    ) -> Result<Self, Vec<RuleError>> {
+        let compiled = Self::stored(spec, zones, identity, calendars)?;
+        compiled.check_prefix(zones).map_err(|e| vec![e])?;
+        compiled.check_it_rolls().map_err(|e| vec![e])?;
+        compiled.check_it_fires().map_err(|e| vec![e])?;
+        Ok(compiled)
+    }
+
+    /// Compiles a rule that was accepted once. Other calendars or zone data may have left it without occurrences since.
+    ///
+    /// # Errors
+    /// A zone or calendar is missing.
+    pub fn stored(
+        spec: &RuleSpec,
+        zones: &ZoneData,
+        identity: &str,
+        calendars: &Calendars<'_>,
     ) -> Result<Self, Vec<RuleError>> {
         let mut errors = check_bounds(spec);
         let excluded = excluded_days(spec, calendars).unwrap_or_else(|e| {
             errors.push(e);
-            Box::default()
+            NONE.clone()
         });
         let seed = Seed::of(identity);
         let named = spec.time_zone.as_deref();
@@ -130,19 +140,18 @@ impl Compiled {
             None => zones.zone("UTC", "/time_zone").map_err(|e| vec![e])?,
         };
         let bound = |t: Option<Timestamp>, none| t.map_or(none, Timestamp::millis);
-        let compiled = Self {
+        Ok(Self {
             kind,
             zone,
             zone_is_named,
             from: bound(spec.start_at, i64::MIN),
             until: bound(spec.end_at, i64::MAX),
             excluded,
+            roll: spec.roll,
             jitter: i64::try_from(spec.jitter.0).unwrap_or(0),
             seed,
             max_occurrences: spec.max_occurrences,
-        };
-        compiled.check_it_fires().map_err(|e| vec![e])?;
-        Ok(compiled)
+        })
     }
 
     /// The delay of a rule that counts from the end of each execution; `None`: the rule has times of its own.
@@ -160,6 +169,26 @@ impl Compiled {
         self.zone.name()
     }
 
+    /// A prefix of the expression beside `time_zone` must mean the same zone.
+    fn check_prefix(&self, zones: &ZoneData) -> Result<(), RuleError> {
+        let name = match &self.kind {
+            Kind::Cron(rule) if rule.text.contains('=') => {
+                rule.expr(self.seed).and_then(|expr| expr.zone_prefix)
+            }
+            _ => None,
+        };
+        let Some(name) = name else { return Ok(()) };
+        let prefixed = zones.zone(&name, parse::POINTER)?;
+        if self.zone.same_time(&prefixed) {
+            return Ok(());
+        }
+        let (a, b) = (prefixed.name(), self.zone.name());
+        let detail = format!(
+            "the prefix names {a} but time_zone is {b}: keep one of them, or make them agree"
+        );
+        Err(RuleError::new(parse::POINTER, Code::ZoneConflict, detail))
+    }
+
     /// Refuses a rule without any occurrence, saying which part of it is to blame.
     fn check_it_fires(&self) -> Result<(), RuleError> {
         if self.next(Timestamp::MIN).is_some() {
@@ -168,14 +197,14 @@ impl Compiled {
         let refuse =
             |pointer: &str, why: &str| Err(RuleError::new(pointer, Code::NoFutureOccurrence, why));
         if let Kind::Cron(rule) = &self.kind
-            && rule.labels.next(0, &[]).is_none()
+            && rule.labels.next(0, &NONE).is_none()
         {
             let why = "never fires between 1970 and 2199: no month of those years has such a day \
                        (day 30 or 31 of a shorter month, or a date that never falls on the weekday)";
             return refuse("/cron", why);
         }
         if let Kind::Rrule(rule) = &self.kind
-            && rule.next(0, &[]).is_none()
+            && rule.next(0, &NONE).is_none()
         {
             let why = "the recurrence names no date between DTSTART and 2199";
             return refuse("/rrule", why);
@@ -194,7 +223,11 @@ impl Compiled {
             return refuse("/dst_gap", why);
         }
         refuse(
-            "/exclude_dates",
+            if self.excluded.named.is_empty() {
+                "/exclude_dates"
+            } else {
+                "/calendars"
+            },
             "every occurrence falls on an excluded date",
         )
     }
@@ -216,7 +249,11 @@ fn build(
         When::At(at) => keep(Kind::At(at.millis())),
         When::Cron(text) => {
             let expr = parse::parse(text, spec.dialect, seed)?;
-            let zone = prefixed_zone(&expr, zones, spec.time_zone.is_some(), zone).map_err(one)?;
+            let prefixed = expr
+                .zone_prefix
+                .as_ref()
+                .map(|name| zones.zone(name, parse::POINTER));
+            let zone = zone.cloned().or(prefixed.transpose().map_err(one)?);
             let policy = ClockPolicy {
                 wildcard: expr.is_wildcard(),
                 gap: spec.dst_gap,
@@ -259,32 +296,6 @@ fn build(
     }
 }
 
-/// A lone prefix gives the zone; beside `time_zone` it must mean the same one.
-fn prefixed_zone(
-    expr: &Expr,
-    zones: &ZoneData,
-    rule_names_one: bool,
-    zone: Option<&Arc<Zone>>,
-) -> Result<Option<Arc<Zone>>, RuleError> {
-    let Some(name) = &expr.zone_prefix else {
-        return Ok(zone.cloned());
-    };
-    let prefixed = zones.zone(name, parse::POINTER)?;
-    match zone {
-        Some(zone) if !zone.same_time(&prefixed) => {
-            let (a, b) = (prefixed.name(), zone.name());
-            let detail = format!(
-                "the prefix names {a} but time_zone is {b}: keep one of them, or make them agree"
-            );
-            Err(RuleError::new(parse::POINTER, Code::ZoneConflict, detail))
-        }
-        Some(zone) => Ok(Some(Arc::clone(zone))),
-        // An unknown time_zone is reported already; the prefix must not hide it.
-        None if rule_names_one => Ok(None),
-        None => Ok(Some(prefixed)),
-    }
-}
-
 fn check_bounds(spec: &RuleSpec) -> Vec<RuleError> {
     let mut errors = Vec::new();
     let mut refuse = |pointer: &str, code, why: &str| {
@@ -311,8 +322,8 @@ fn check_bounds(spec: &RuleSpec) -> Vec<RuleError> {
     errors
 }
 
-fn excluded_days(spec: &RuleSpec, calendars: &CalendarDates<'_>) -> Result<Box<[i64]>, RuleError> {
-    let mut days: Vec<i64> = spec.exclude_dates.iter().map(|d| day_of_date(*d)).collect();
+fn excluded_days(spec: &RuleSpec, calendars: &Calendars<'_>) -> Result<Exclusions, RuleError> {
+    let mut days = Exclusions::of_dates(&spec.exclude_dates);
     for (i, name) in spec.calendars.iter().enumerate() {
         let Some(dates) = calendars(name) else {
             let shown: String = name
@@ -327,15 +338,9 @@ fn excluded_days(spec: &RuleSpec, calendars: &CalendarDates<'_>) -> Result<Box<[
                 detail,
             ));
         };
-        days.extend(dates.iter().map(|d| day_of_date(*d)));
+        days.named.push((name.clone(), dates));
     }
-    days.sort_unstable();
-    days.dedup();
-    if days.len() > EXCLUDED_MAX {
-        let detail = format!("more than {EXCLUDED_MAX} excluded dates");
-        return Err(RuleError::new("/exclude_dates", Code::TooMany, detail));
-    }
-    Ok(days.into())
+    Ok(days)
 }
 
 fn length(d: Millis, pointer: &str) -> Result<i64, RuleError> {

@@ -93,4 +93,8 @@ codes! {
     TooMany => "rule_too_many",
     /// A calendar name that the tenant does not have.
     UnknownCalendar => "calendar_unknown",
+    /// Text that is no rule of a calendar.
+    CalendarSyntax => "calendar_syntax",
+    /// A rule whose occurrences cannot be moved to another day.
+    CannotRoll => "roll_impossible",
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::civil::DAY;
 use super::label_set::LabelSet;
 use super::zone::{Span, Zone};
+use crate::days::Exclusions;
 use punctual_base::rule::{DstGap, DstOverlap};
 
 /// Jumps beyond this are not caught up: a lost day is not a clock change to make up for.
@@ -38,6 +39,8 @@ pub enum FireReason {
     FirstPass,
     /// The named time happens twice; this is the second.
     SecondPass,
+    /// The named date is excluded; it moved to an included day.
+    Rolled,
 }
 
 impl FireReason {
@@ -50,6 +53,7 @@ impl FireReason {
             Self::Shifted => "shifted",
             Self::FirstPass => "first_pass",
             Self::SecondPass => "second_pass",
+            Self::Rolled => "rolled",
         }
     }
 }
@@ -87,8 +91,8 @@ pub(crate) struct Fires<'a> {
     pub(crate) labels: LabelSet<'a>,
     pub(crate) zone: &'a Zone,
     pub(crate) policy: ClockPolicy,
-    /// Sorted day counts on which nothing fires.
-    pub(crate) excluded: &'a [i64],
+    /// Days on which nothing fires.
+    pub(crate) excluded: &'a Exclusions,
 }
 
 impl Fires<'_> {

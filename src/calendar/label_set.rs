@@ -5,6 +5,7 @@
 
 use super::cron::labels::Labels;
 use super::rrule::Rrule;
+use crate::days::Exclusions;
 
 /// A set of labels, borrowed for the length of a call.
 #[derive(Clone, Copy)]
@@ -17,7 +18,7 @@ pub(crate) enum LabelSet<'a> {
 
 impl LabelSet<'_> {
     /// The first label at or after `from`.
-    pub(crate) fn next(self, from: i64, excluded: &[i64]) -> Option<i64> {
+    pub(crate) fn next(self, from: i64, excluded: &Exclusions) -> Option<i64> {
         match self {
             Self::Cron(labels) => labels.next(from, excluded),
             Self::Rrule(rule) => rule.next(from, excluded),
@@ -25,7 +26,7 @@ impl LabelSet<'_> {
     }
 
     /// The last label at or before `from`.
-    pub(crate) fn prev(self, from: i64, excluded: &[i64]) -> Option<i64> {
+    pub(crate) fn prev(self, from: i64, excluded: &Exclusions) -> Option<i64> {
         match self {
             Self::Cron(labels) => labels.prev(from, excluded),
             Self::Rrule(rule) => rule.prev(from, excluded),
@@ -33,12 +34,12 @@ impl LabelSet<'_> {
     }
 
     /// Whether a label is in the set.
-    pub(crate) fn matches(self, label: i64, excluded: &[i64]) -> bool {
+    pub(crate) fn matches(self, label: i64, excluded: &Exclusions) -> bool {
         self.next(label, excluded) == Some(label)
     }
 
     /// How many labels lie in `from..to`. A recurrence is walked: callers bound it.
-    pub(crate) fn count(self, from: i64, to: i64, excluded: &[i64]) -> u64 {
+    pub(crate) fn count(self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
         match self {
             Self::Cron(labels) => labels.count(from, to, excluded),
             Self::Rrule(rule) => {

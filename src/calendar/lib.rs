@@ -7,7 +7,7 @@
 //!
 //! Reading order: `civil` (labels), `zone` and `zone_data` (offsets), `cron` (expressions), `fires`
 //! (clock changes), `interval`, `repeat`, `rrule`, `instant` (the other rules), `compiled` and
-//! `query` (the whole), `warnings` and `preview` (for people).
+//! `query` (the whole), `days` and `roll` (excluded dates), `warnings` and `preview` (for people).
 
 #![cfg_attr(
     test,
@@ -23,6 +23,8 @@
 mod civil;
 mod compiled;
 mod cron;
+mod days;
+mod difference;
 mod error;
 mod fires;
 mod instant;
@@ -31,6 +33,7 @@ mod label_set;
 mod preview;
 mod query;
 mod repeat;
+mod roll;
 mod rrule;
 mod stable_hash;
 pub mod unsupported;
@@ -42,7 +45,8 @@ mod zone_data;
 mod tests;
 
 pub use civil::Wall;
-pub use compiled::{CalendarDates, Compiled, EXCLUDED_MAX};
+pub use compiled::{Calendars, Compiled};
+pub use days::CalendarDays;
 pub use error::{CODES, RuleError};
 pub use fires::FireReason;
 pub use instant::parse_at;

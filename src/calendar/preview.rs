@@ -162,10 +162,16 @@ impl Compiled {
         if self.until != i64::MAX {
             text.push_str(&format!(", until {}", Timestamp::from_millis(self.until)));
         }
-        match self.excluded.len() {
+        match self.excluded.own.len() {
             0 => {}
             1 => text.push_str(", except on 1 date"),
             n => text.push_str(&format!(", except on {n} dates")),
+        }
+        for (name, _) in &self.excluded.named {
+            text.push_str(&format!(", by the calendar {name}"));
+        }
+        if let Some(roll) = self.roll {
+            text.push_str(&format!(", rolled to the {} included day", roll.as_str()));
         }
         text
     }

@@ -12,6 +12,7 @@ use super::compiled::{Compiled, Kind, wall_at};
 use super::fires::{ClockPolicy, FireReason, Fires, RawFire, RawLost};
 use super::label_set::LabelSet;
 use super::zone::{Reading, Zone, offset_text};
+use crate::days::{Exclusions, NONE};
 use punctual_base::rule::{DstGap, DstOverlap};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -34,7 +35,7 @@ pub struct Fire {
     /// The instant, which is part of the occurrence's name.
     pub nominal: Timestamp,
     /// The wall-clock time that the rule names; differs from the local time of `nominal` after a
-    /// gap.
+    /// gap or a roll.
     pub wall: Wall,
     /// Why it is there.
     pub reason: FireReason,
@@ -84,26 +85,32 @@ impl Compiled {
     /// For `after_end` this is the occurrence that follows an execution which ended at `after`.
     #[must_use]
     pub fn next(&self, after: Timestamp) -> Option<Fire> {
-        self.next_in(after, &self.excluded)
+        let regular = self.next_in(after, &self.excluded);
+        self.next_rolled(after, regular).or(regular)
     }
 
     /// The last occurrence strictly earlier than `before`; none for `after_end`.
     #[must_use]
     pub fn prev(&self, before: Timestamp) -> Option<Fire> {
+        let regular = self.prev_in(before, &self.excluded);
+        self.prev_rolled(before, regular).or(regular)
+    }
+
+    pub(super) fn prev_in(&self, before: Timestamp, excluded: &Exclusions) -> Option<Fire> {
         let before = before.millis().min(self.until.saturating_add(1));
         let fire = match &self.kind {
             Kind::At(at) => self
                 .plain(*at)
-                .filter(|_| *at < before && !self.excludes(*at))?,
+                .filter(|_| *at < before && !excludes(&self.zone, excluded, *at))?,
             Kind::Cron(_) | Kind::Rrule(_) => {
-                fire(self.fires(&self.excluded)?.prev(ceil_seconds(before))?)
+                fire(self.fires(excluded)?.prev(ceil_seconds(before))?)
             }
             Kind::Every(_) | Kind::Repeat(_) => {
                 let mut bound = before;
                 loop {
                     let found = self.grid_prev(bound)?;
                     let at = found.nominal.millis();
-                    if !self.excludes(at) {
+                    if !excludes(&self.zone, excluded, at) {
                         break found;
                     }
                     bound = self.stretch(at).0.min(at);
@@ -117,11 +124,8 @@ impl Compiled {
     /// As [`Compiled::next`], but stops at excluded dates too and says so: what the ledger needs.
     #[must_use]
     pub fn next_with_excluded(&self, after: Timestamp) -> Option<(Fire, bool)> {
-        let fire = self.next_in(after, &[])?;
-        Some((
-            fire,
-            self.excluded.binary_search(&day_of(fire.wall.0)).is_ok(),
-        ))
+        let fire = self.next_in(after, &NONE)?;
+        Some((fire, self.excluded.has(day_of(fire.wall.0))))
     }
 
     /// How many occurrences lie in `from..to`, up to `cap`. Exact below it, except that recurrence
@@ -129,7 +133,7 @@ impl Compiled {
     /// zero for `after_end`.
     #[must_use]
     pub fn count(&self, from: Timestamp, to: Timestamp, cap: u64) -> Count {
-        let n = self.count_in(from, to, cap, &self.excluded);
+        let n = self.count_in(from, to, cap, &self.excluded) + self.count_rolled(from, to);
         Count {
             n: n.min(cap),
             at_least: n > cap,
@@ -196,7 +200,8 @@ impl Compiled {
             let day = day_of(fire.wall.0);
             let full = out.len() >= RECORDS_MAX;
             match out.last_mut() {
-                _ if !excluded => at = at.max(self.before_excluded_day(day)),
+                _ if !excluded => at = at.max(self.before_excluded_day(day, to)),
+                _ if self.is_rolled(&fire) => {}
                 Some(record) if on == day => {
                     record.to = at;
                     record.count += 1;
@@ -220,10 +225,10 @@ impl Compiled {
         out
     }
 
-    /// An instant safely before the next excluded date after `day`.
-    fn before_excluded_day(&self, day: i64) -> Timestamp {
-        let next = self.excluded.partition_point(|d| *d <= day);
-        let Some(next) = self.excluded.get(next) else {
+    /// An instant safely before the next excluded date after `day`, if one comes before `to`.
+    fn before_excluded_day(&self, day: i64, to: Timestamp) -> Timestamp {
+        let mut later = self.excluded.around(day * DAY * 1_000, to.millis());
+        let Some(next) = later.find(|later| *later > day) else {
             return Timestamp::MAX;
         };
         // A clock change may put the date's first instant up to three hours before where its
@@ -248,7 +253,7 @@ impl Compiled {
         )
     }
 
-    pub(super) fn next_in(&self, after: Timestamp, excluded: &[i64]) -> Option<Fire> {
+    pub(super) fn next_in(&self, after: Timestamp, excluded: &Exclusions) -> Option<Fire> {
         let from = after.millis().saturating_add(1).max(self.from);
         let found = match &self.kind {
             Kind::At(at) => self.plain(*at).filter(|_| *at >= from)?,
@@ -272,7 +277,7 @@ impl Compiled {
     }
 
     /// The first occurrence after the excluded dates that begin at `at`.
-    fn next_past(&self, mut at: i64, excluded: &[i64]) -> Option<Fire> {
+    fn next_past(&self, mut at: i64, excluded: &Exclusions) -> Option<Fire> {
         loop {
             let resume = self.stretch(at).1;
             let found = match &self.kind {
@@ -290,7 +295,7 @@ impl Compiled {
         }
     }
 
-    pub(super) fn fires<'a>(&'a self, excluded: &'a [i64]) -> Option<Fires<'a>> {
+    pub(super) fn fires<'a>(&'a self, excluded: &'a Exclusions) -> Option<Fires<'a>> {
         let (labels, policy) = match &self.kind {
             Kind::Cron(rule) => (LabelSet::Cron(&rule.labels), rule.policy),
             Kind::Rrule(rule) => (LabelSet::Rrule(rule), RFC_5545),
@@ -342,10 +347,6 @@ impl Compiled {
         }
     }
 
-    fn excludes(&self, at: i64) -> bool {
-        excludes(&self.zone, &self.excluded, at)
-    }
-
     /// The stretch of real time around an instant in which the wall clock shows one date, in
     /// milliseconds.
     fn stretch(&self, at: i64) -> (i64, i64) {
@@ -356,7 +357,7 @@ impl Compiled {
         around.map_or((at, at + 1), |(a, b)| (a * 1_000, b * 1_000))
     }
 
-    fn count_in(&self, from: Timestamp, to: Timestamp, cap: u64, excluded: &[i64]) -> u64 {
+    fn count_in(&self, from: Timestamp, to: Timestamp, cap: u64, excluded: &Exclusions) -> u64 {
         let low = from.millis().max(self.from);
         let high = to
             .millis()
@@ -369,7 +370,9 @@ impl Compiled {
                 .fires(excluded)
                 .map_or(0, |f| f.count(ceil_seconds(low), ceil_seconds(high))),
             Kind::Every(grid) => {
-                let days = excluded.iter().flat_map(|d| self.zone.stretches_of_day(*d));
+                let days = excluded
+                    .around(low, high)
+                    .flat_map(|d| self.zone.stretches_of_day(d));
                 let gone =
                     days.map(|(a, b)| grid.count((a * 1_000).max(low), (b * 1_000).min(high)));
                 grid.count(low, high).saturating_sub(gone.sum())
@@ -395,8 +398,8 @@ impl Compiled {
 /// End of the last supported year in UTC, in milliseconds, exclusive.
 const HORIZON_END: i64 = END_LABEL * 1_000;
 
-fn excludes(zone: &Zone, excluded: &[i64], at: i64) -> bool {
-    !excluded.is_empty() && excluded.binary_search(&day_of(wall_at(zone, at).0)).is_ok()
+fn excludes(zone: &Zone, excluded: &Exclusions, at: i64) -> bool {
+    !excluded.is_empty() && excluded.has(day_of(wall_at(zone, at).0))
 }
 
 fn fire(raw: RawFire) -> Fire {
@@ -407,7 +410,7 @@ fn fire(raw: RawFire) -> Fire {
     }
 }
 
-const fn seconds(t: i64) -> Timestamp {
+pub(super) const fn seconds(t: i64) -> Timestamp {
     Timestamp::from_millis(t.saturating_mul(1_000))
 }
 

@@ -55,9 +55,6 @@ features! {
     /// `FREQ=HOURLY;BYSETPOS=1`.
     ShortSetPos: "BYSETPOS with a FREQ below DAILY is not supported",
         "name the minutes and seconds with BYMINUTE and BYSECOND";
-    /// A named calendar where none can be resolved.
-    NamedCalendars: "named calendars are not supported here",
-        "list the dates in exclude_dates";
 }
 
 impl Feature {

@@ -11,6 +11,7 @@
 //! 3. `repeats_from` is the lowest label that a later span shows again.
 
 use super::civil::{DAY, END_LABEL};
+use punctual_base::rule::ZoneTable;
 
 /// Spans of one zone at most; a hostile table is refused, the busiest real zone has under 500.
 const SPANS_MAX: usize = 5_000;
@@ -83,28 +84,21 @@ impl Zone {
     /// Expands TZif bytes (RFC 8536).
     pub(crate) fn from_tzif(name: &str, bytes: &[u8]) -> Result<Self, Unreadable> {
         let tz = jiff::tz::TimeZone::tzif(name, bytes).map_err(|e| Unreadable(e.to_string()))?;
-        let from =
-            jiff::Timestamp::from_second(TABLE_FROM).map_err(|e| Unreadable(e.to_string()))?;
-        let first = i64::from(tz.to_offset(from).seconds());
-        let mut changes: Vec<(i64, i64)> = Vec::new();
-        let mut last = first;
-        for change in tz.following(from) {
-            let at = change.timestamp().as_second();
-            if at >= TABLE_TO {
-                break;
-            }
-            let offset = i64::from(change.offset().seconds());
-            // Changes of name only do not matter to a clock.
-            if offset == last {
-                continue;
-            }
-            if changes.len() >= SPANS_MAX {
-                return Err(Unreadable(format!("more than {SPANS_MAX} clock changes")));
-            }
-            changes.push((at, offset));
-            last = offset;
-        }
+        let (first, changes) = offsets(&tz)?;
         Ok(Self::from_changes(name, first, &changes))
+    }
+
+    /// Expands what [`table_of`] made.
+    pub(crate) fn from_table(name: &str, table: &ZoneTable) -> Result<Self, Unreadable> {
+        let mut changes = table.changes.clone();
+        if let Some(&(last, _)) = changes.last().filter(|_| !table.tail.is_empty()) {
+            changes.extend(
+                changes_by(&table.tail)?
+                    .into_iter()
+                    .filter(|(at, _)| *at > last),
+            );
+        }
+        Ok(Self::from_changes(name, table.first, &changes))
     }
 
     /// From a first offset and (instant, new offset) pairs in order.
@@ -206,6 +200,65 @@ impl Zone {
     pub(crate) fn same_time(&self, other: &Self) -> bool {
         self.spans == other.spans
     }
+}
+
+/// The first offset, and each change of it.
+fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), Unreadable> {
+    let from = jiff::Timestamp::from_second(TABLE_FROM).map_err(|e| Unreadable(e.to_string()))?;
+    let first = i64::from(tz.to_offset(from).seconds());
+    let mut changes: Vec<(i64, i64)> = Vec::new();
+    for (count, change) in tz.following(from).enumerate() {
+        let (at, offset) = (
+            change.timestamp().as_second(),
+            i64::from(change.offset().seconds()),
+        );
+        if at >= TABLE_TO {
+            break;
+        }
+        let (since, last) = changes.last().copied().unwrap_or((TABLE_FROM, first));
+        if count >= SPANS_MAX || at < since {
+            return Err(Unreadable(format!(
+                "clock changes out of order, or more than {SPANS_MAX}"
+            )));
+        }
+        // Changes of name only do not matter to a clock.
+        if offset != last {
+            changes.push((at, offset));
+        }
+    }
+    Ok((first, changes))
+}
+
+fn changes_by(posix: &str) -> Result<Vec<(i64, i64)>, Unreadable> {
+    let tz = jiff::tz::TimeZone::posix(posix).map_err(|e| Unreadable(e.to_string()))?;
+    Ok(offsets(&tz)?.1)
+}
+
+/// TZif bytes without what no rule needs: years before 1970, abbreviations, and changes that their last line gives.
+pub(crate) fn table_of(bytes: &[u8]) -> Result<ZoneTable, Unreadable> {
+    let tz = jiff::tz::TimeZone::tzif("", bytes).map_err(|e| Unreadable(e.to_string()))?;
+    let (first, mut changes) = offsets(&tz)?;
+    let line = bytes
+        .rsplit(|byte| *byte == b'\n')
+        .nth(1)
+        .unwrap_or_default();
+    let mut tail = String::from_utf8_lossy(line).into_owned();
+    let given = changes_by(&tail).unwrap_or_default();
+    match changes
+        .iter()
+        .rev()
+        .zip(given.iter().rev())
+        .take_while(|(a, b)| a == b)
+        .count()
+    {
+        0 => tail.clear(),
+        same => changes.truncate(changes.len() - same + 1),
+    }
+    Ok(ZoneTable {
+        first,
+        changes,
+        tail,
+    })
 }
 
 /// Renders an offset as `+02:00`, with seconds only where a zone has them.

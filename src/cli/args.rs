@@ -10,8 +10,8 @@ use clap::{Args, Parser, Subcommand};
 use super::failure::Failure;
 use super::output::{Color, Format};
 use super::{
-    audit, backup, brake, cluster, execution, exit, import, key, kind, operation, preview, queue,
-    schedule, tenant, token, workers,
+    audit, backup, brake, calendar, cluster, execution, exit, forecast, import, key, kind,
+    operation, preview, queue, schedule, tenant, token, tzdata, workers,
 };
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp, duration};
@@ -218,6 +218,14 @@ pub(super) enum Noun {
     Backup(backup::Verb),
     /// When a rule would fire, without storing it.
     Preview(preview::Preview),
+    /// Holidays and other days on which schedules do not fire.
+    #[command(subcommand)]
+    Calendar(calendar::Verb),
+    /// The time zone data that the cluster plans with.
+    #[command(subcommand)]
+    Tzdata(tzdata::Verb),
+    /// How many occurrences are coming, by minute.
+    Forecast(forecast::Forecast),
     /// Bring schedules from elsewhere.
     #[command(subcommand)]
     Import(import::What),

@@ -18,6 +18,7 @@ mod audit;
 mod backup;
 mod body;
 mod brake;
+mod calendar;
 mod cluster;
 mod compare;
 mod completions;
@@ -29,6 +30,7 @@ pub mod exit;
 mod explain;
 mod failure;
 mod feed;
+mod forecast;
 mod help;
 mod http_call;
 mod import;
@@ -50,6 +52,7 @@ mod status;
 mod store;
 mod tenant;
 mod token;
+mod tzdata;
 mod worker;
 mod workers;
 
@@ -173,6 +176,9 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Audit(verb) => audit::run(verb, connection, output).await,
         Noun::Feed(verb) => feed::run(verb, &client, output).await,
         Noun::Cluster(verb) => cluster::run(verb, &client, output).await,
+        Noun::Calendar(verb) => calendar::run(verb, &client, output).await,
+        Noun::Tzdata(verb) => tzdata::run(verb, &client, output).await,
+        Noun::Forecast(args) => forecast::run(args, &client, output).await,
         Noun::Preview(rule) => preview::run(rule, &client, output).await,
         Noun::Import(what) => import::run(what, connection, output).await,
         // These need no client: `dispatch` has taken them.

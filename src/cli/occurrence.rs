@@ -49,6 +49,12 @@ pub(super) struct RuleArgs {
     /// Spread due times over this much time after the nominal one.
     #[arg(long, value_name = "DURATION")]
     jitter: Option<String>,
+    /// Do not fire on the days that this calendar excludes; may be given several times.
+    #[arg(long = "calendar", value_name = "NAME")]
+    calendars: Vec<String>,
+    /// Move an occurrence on an excluded day instead of skipping it: next or previous.
+    #[arg(long, value_name = "DAY")]
+    roll: Option<String>,
 }
 
 impl RuleArgs {
@@ -79,6 +85,10 @@ impl RuleArgs {
         Some((self.cron.as_deref()?, zone))
     }
 
+    pub(super) const fn has_calendars(&self) -> bool {
+        !self.calendars.is_empty()
+    }
+
     /// Lays the flags over `rule` in a body.
     pub(super) fn lay_over(&self, body: &mut Body) {
         for name in self.displaced() {
@@ -89,7 +99,13 @@ impl RuleArgs {
             ("start_at", &self.start_at),
             ("end_at", &self.end_at),
             ("jitter", &self.jitter),
+            ("roll", &self.roll),
         ];
+        body.set_in(
+            "rule",
+            "calendars",
+            (!self.calendars.is_empty()).then(|| self.calendars.clone()),
+        );
         for (name, value) in self.kinds().into_iter().chain(others) {
             body.set_in("rule", name, value.clone());
         }

@@ -26,7 +26,7 @@ pub(super) struct Preview {
     #[arg(long, value_name = "N", default_value_t = 10)]
     count: u32,
     /// Show instead where a job fires at other times than in a program that schedules with this library.
-    #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["file", "start_at", "end_at", "jitter"])]
+    #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["file", "start_at", "end_at", "jitter", "calendars", "roll"])]
     compare: Option<Library>,
 }
 
@@ -39,6 +39,7 @@ pub(super) async fn run(args: Preview, client: &Client, output: &Output) -> Resu
     }
     let mut body = Body::from_file(args.file.as_deref())?;
     args.rule.lay_over(&mut body);
+    body.set("tenant", args.rule.has_calendars().then(|| client.tenant()));
     body.set("after", args.after);
     body.set("count", Some(args.count));
     let answer = client.preview(&body).await?;

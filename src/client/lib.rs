@@ -47,6 +47,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 mod brakes;
+mod calendars;
 mod call;
 mod cluster;
 mod error;

@@ -12,6 +12,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("getCluster", "cluster status"),
     ("listAudit", "audit list"),
     ("listSchedules", "schedule list"),
+    ("getForecast", "forecast --all-tenants"),
     ("getSchedule", "schedule get"),
     ("listOccurrences", "schedule occurrences"),
     ("listGenerations", "schedule generations"),

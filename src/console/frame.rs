@@ -94,6 +94,7 @@ impl Frame {
         let all = [
             ("/".to_owned(), "Overview"),
             (of_tenant("schedules"), "Schedules"),
+            ("/forecast".to_owned(), "Forecast"),
             (of_tenant("executions"), "Executions"),
             (of_tenant("dead-letters"), "Dead letters"),
             ("/operations".to_owned(), "Operations"),

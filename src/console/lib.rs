@@ -43,6 +43,7 @@ const PLACES: &[&str] = &[
     "console",
     "do",
     "find",
+    "forecast",
     "operations",
     "queues",
     "sign-in",

@@ -6,6 +6,7 @@ mod cluster;
 mod dead_letters;
 mod executions;
 mod find;
+mod forecast;
 mod operations;
 mod overview;
 mod queues;
@@ -35,6 +36,7 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         _ if !visitor.has_token() && !visitor.may("getOwnToken") => Err(Refused::new(401, "", "")),
         [""] => overview::page(visitor).await,
         ["find"] => find::page(visitor).await,
+        ["forecast"] => forecast::page(visitor).await,
         ["do", _] => form::page(visitor).await,
         ["operations"] => operations::all(visitor).await,
         ["operations", operation] => operations::one(visitor, operation).await,

@@ -215,6 +215,7 @@ impl Entry {
         let wire = serde_json::from_str(&self.schedule.to_string()).map_err(|e| e.to_string())?;
         let id = ScheduleId::new(self.id()).map_err(|e| e.to_string())?;
         let context = RuleContext {
+            calendars: &|_| None,
             zones,
             now,
             previous: None,

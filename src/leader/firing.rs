@@ -13,13 +13,17 @@ use std::sync::Arc;
 use crate::fair::FairQueue;
 use crate::inbox::Reply;
 use crate::proposer::Parcel;
+use crate::replanning::replan;
 use crate::rules::Rules;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::almanac::Almanac;
 use punctual_model::command::executions::DUE_ITEMS_MAX;
-use punctual_model::command::schedules::{RemoveSchedule, ResumeSchedule, ScheduleCommand};
+use punctual_model::command::schedules::{
+    RemoveSchedule, ReplanSchedules, ResumeSchedule, ScheduleCommand,
+};
 use punctual_model::command::{Command, Envelope, Expect};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::policy::PauseInfo;
@@ -212,8 +216,9 @@ pub fn plot(
     mut tasks: Vec<Task>,
 ) -> Result<Vec<Plotted>, Fault> {
     tasks.sort_by(|a, b| a.owner.cmp(&b.owner));
-    let context = PlotContext::read(replica, now, &tasks);
     let (view, _, _) = replica.view();
+    // After the view: it must have the calendars that the rows name.
+    let context = PlotContext::read(replica, now, &tasks);
     let name = |t: &Task| (t.owner.0, t.owner.1.clone());
     let names: Vec<Owner> = tasks.iter().map(name).collect();
     let definitions = names.iter().map(|(tenant, id)| keys::schedule(*tenant, id));
@@ -245,7 +250,7 @@ pub fn plot(
 struct PlotContext {
     corrections: Corrections,
     level: u16,
-    release: String,
+    almanac: Arc<Almanac>,
     names: BTreeMap<TenantNo, TenantId>,
     held: BTreeSet<TenantNo>,
 }
@@ -256,7 +261,7 @@ impl PlotContext {
         let mut new = Self {
             corrections: resident.cluster.corrections.clone(),
             level: resident.cluster.level(),
-            release: resident.cluster.zone_release.clone(),
+            almanac: Arc::clone(&resident.almanac),
             names: BTreeMap::new(),
             held: BTreeSet::new(),
         };
@@ -293,7 +298,7 @@ impl PlotContext {
             let is_over = matches!(status.state, ScheduleState::Completed { .. });
             return is_over.then_some(ScheduleCommand::Remove(remove));
         }
-        let rule = rules.compiled(&self.release, tenant, schedule);
+        let rule = rules.compiled(&self.almanac, tenant, schedule, status.basis);
         let rule = rule
             .inspect_err(|e| {
                 tracing::error!(%tenant, schedule = %schedule.id, "its rule cannot be planned: {e}");
@@ -301,6 +306,17 @@ impl PlotContext {
             .ok()?;
         if let Some(retime) = planner::plan_retime(schedule, status, &rule, &self.corrections) {
             return Some(ScheduleCommand::Retime(retime));
+        }
+        // Its time is checked again before it fires. The new plan makes it due again, if it still is.
+        if let Ok(Some(item)) = replan(
+            &rules.compiler,
+            &self.almanac,
+            tenant,
+            (schedule, status),
+            now,
+        ) {
+            let (items, through) = (vec![item], Revision::default());
+            return Some(ScheduleCommand::Replan(ReplanSchedules { items, through }));
         }
         if let ScheduleState::Paused(pause) = &status.state {
             // It ended then, whenever that is noticed.

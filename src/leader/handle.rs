@@ -31,7 +31,7 @@ use crate::inbox::{Inbox, Message, Reply};
 use crate::levels;
 use crate::office;
 use crate::proposer::Parcel;
-use crate::rules::{Rules, ZoneReleases};
+use crate::rules::Rules;
 use crate::waiters::FinalWaiters;
 use crate::workers::Workers;
 use crate::{Answer, Claim, Claimed, Figure, Reported, Unavailable, WorkerSeen};
@@ -91,8 +91,6 @@ pub struct LeaderParts {
     pub replica: Arc<Replica>,
     /// Tasks, clock, randomness.
     pub runtime: Arc<dyn Runtime>,
-    /// Zone data that this node can load.
-    pub zones: ZoneReleases,
     /// What the other nodes' clocks say.
     pub peers: Arc<dyn PeerClocks>,
     /// Trusted time of earlier starts.
@@ -179,7 +177,7 @@ impl Leader {
             consensus: parts.consensus,
             replica: parts.replica,
             runtime: parts.runtime,
-            rules: Arc::new(Rules::new(parts.zones)),
+            rules: Arc::default(),
             settings: parts.settings,
             inbox: Inbox::default(),
             clock: Mutex::new(clock),
@@ -423,6 +421,7 @@ impl Shared {
             | Message::LinePages(..)
             | Message::Parked(_)
             | Message::Planned(_)
+            | Message::Replanned(..)
             | Message::Step(..)
             | Message::Swept(_)
             | Message::Failed(_) => {}

@@ -19,6 +19,7 @@ use crate::due_index::Page;
 use crate::firing::Plotted;
 use crate::lines::page;
 use crate::proposer::Parcel;
+use crate::replanning::Pass;
 use crate::sweeps::Swept;
 use crate::{Answer, Reported, Unavailable};
 use punctual_base::canary::planted;
@@ -27,6 +28,7 @@ use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo
 use punctual_base::time::Timestamp;
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::{Effect, ReadyItem};
+use punctual_model::command::schedules::Replan;
 
 /// Effects that may wait for the office.
 pub const EFFECTS_MAX: usize = 500_000;
@@ -105,6 +107,8 @@ pub enum Message {
     Parked(Vec<ReadyItem>),
     /// Schedules were planned.
     Planned(Vec<Plotted>),
+    /// A step of replanning was read.
+    Replanned(Pass, Vec<Replan>),
     /// The next step of an operation was read; `None`: it has none now.
     Step(OperationId, Option<StepOperation>),
     /// A sweep is through.

@@ -21,6 +21,7 @@
 pub mod admission;
 pub mod claims;
 pub mod clock;
+pub mod compiler;
 pub mod due_index;
 pub mod ends;
 pub mod expiry;
@@ -37,6 +38,7 @@ mod office;
 pub mod operations;
 pub mod peer_clocks;
 pub mod proposer;
+pub mod replanning;
 mod retiming;
 pub mod rules;
 pub mod sweeps;

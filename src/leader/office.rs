@@ -20,6 +20,7 @@ mod bulk;
 mod entries;
 mod intake;
 mod parked;
+mod replan;
 mod serving;
 mod taking;
 mod timing;
@@ -87,6 +88,8 @@ pub(super) enum Origin {
     Due(Vec<Arc<DueEntry>>),
     /// A schedule.
     Fire(Task),
+    /// New plans of so many schedules.
+    Replan(usize),
     /// Leases whose time is over.
     Expire(Vec<LeaseKey>),
     /// Final executions that leave history, by queue and state.
@@ -224,6 +227,7 @@ pub(super) struct Office {
     reading: bool,
     firing: Firing,
     plan_jobs: usize,
+    replanning: replan::Replanning,
 
     admission: Admission,
     free_slots: FreeSlots,
@@ -269,12 +273,7 @@ impl Office {
         let resident = shared.replica.resident();
         // Entries of the former leader that were applied since the inbox opened: the state has them.
         shared.inbox.forget_effects();
-        let release = &resident.cluster.zone_release;
-        if !shared.rules.can_load(release) {
-            return Err(Fault::invariant(format!(
-                "zone data {release} is in use, and this node does not have it"
-            )));
-        }
+        taking::check_zones(shared, &resident)?;
         let now = shared.clock.lock().stamp();
         let tick = tick_for(shared.runtime.clock().as_ref());
         let begin = Instant::now();
@@ -296,6 +295,7 @@ impl Office {
             reading: false,
             firing: Firing::default(),
             plan_jobs: 0,
+            replanning: replan::Replanning::default(),
             admission: Admission::rebuild(&resident),
             free_slots: FreeSlots::rebuild(&resident),
             claims: Claims::default(),

@@ -222,7 +222,7 @@ pub fn next_step(
         return Ok(Some(making.step(Vec::new(), None)));
     }
     if let Some(range) = row.spec.range {
-        return making.backfill(replica, range);
+        return making.backfill(range);
     }
     let search = Search::new(replica, row.tenant, &row.spec, Some(row));
     let page = search.page(&row.cursor, Size::of(batch(row, now)), || true)?;
@@ -258,13 +258,13 @@ struct Making<'a> {
     row: &'a Operation,
     tenant: TenantId,
     rules: &'a Rules,
-    release: String,
+    replica: &'a Replica,
     now: Timestamp,
 }
 
 impl<'a> Making<'a> {
     fn new(
-        replica: &Replica,
+        replica: &'a Replica,
         rules: &'a Rules,
         now: Timestamp,
         row: &'a Operation,
@@ -276,7 +276,7 @@ impl<'a> Making<'a> {
             row,
             tenant: tenant.ok_or_else(lost)?,
             rules,
-            release: resident.cluster.zone_release.clone(),
+            replica,
             now,
         })
     }
@@ -290,8 +290,11 @@ impl<'a> Making<'a> {
         }
     }
 
-    fn rule(&self, schedule: &Schedule) -> Option<Arc<Compiled>> {
-        let rule = self.rules.compiled(&self.release, &self.tenant, schedule);
+    fn rule(&self, schedule: &Schedule, status: &ScheduleStatus) -> Option<Arc<Compiled>> {
+        let almanac = Arc::clone(&self.replica.resident().almanac);
+        let rule = self
+            .rules
+            .compiled(&almanac, &self.tenant, schedule, status.basis);
         let id = &schedule.id;
         rule.inspect_err(|why| tracing::error!(%id, "its rule cannot be planned: {why}"))
             .ok()
@@ -333,7 +336,7 @@ impl<'a> Making<'a> {
         let (tenant, id) = (self.tenant.clone(), row.id.clone());
         let expect = Expect::Revision(row.revision);
         if self.row.spec.action == OperationAction::ResumeSchedules {
-            let rule = self.rule(row)?;
+            let rule = self.rule(row, status)?;
             let decision = planner::plan_resume(
                 status,
                 &rule,
@@ -368,13 +371,9 @@ impl<'a> Making<'a> {
     }
 
     /// The next nominal times of a range.
-    fn backfill(
-        &self,
-        replica: &Replica,
-        range: BackfillRange,
-    ) -> Result<Option<StepOperation>, Fault> {
+    fn backfill(&self, range: BackfillRange) -> Result<Option<StepOperation>, Fault> {
         let schedule = match &self.row.spec.selection.schedule {
-            Some(id) => replica.read().schedule(self.row.tenant, id)?,
+            Some(id) => self.replica.read().schedule(self.row.tenant, id)?,
             None => None,
         };
         // One that took its name since is not meant.
@@ -386,7 +385,7 @@ impl<'a> Making<'a> {
         if runs_alone && self.row.waits_for.is_some() && !status.open.is_empty() {
             return Ok(None);
         }
-        let Some(rule) = self.rule(&schedule) else {
+        let Some(rule) = self.rule(&schedule, &status) else {
             return Ok(None);
         };
         let after = match self.row.cursor.as_slice().try_into() {

@@ -24,7 +24,6 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::clock::{NothingKept, PeerVerdict};
-use crate::rules::ZoneReleases;
 use crate::{Claim, Leader, LeaderParts, LeaderSettings};
 pub use clocks::PausedClock;
 use clocks::{NodeClock, SaidVerdict};
@@ -373,7 +372,6 @@ impl Cluster {
                 consensus: Arc::new(consensus),
                 replica: Arc::clone(&shared.replicas[id as usize]),
                 runtime: Arc::new(runtime),
-                zones: ZoneReleases::bundled(),
                 peers: Arc::<SaidVerdict>::clone(&verdict),
                 kept_clock: Arc::new(NothingKept),
                 settings: LeaderSettings::new(id),

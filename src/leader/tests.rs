@@ -129,6 +129,7 @@ async fn put_schedule(
         expect: Expect::Any,
         dropped: Vec::new(),
         kept: None,
+        basis: Default::default(),
     };
     let command = Command::Schedule(ScheduleCommand::Put(Box::new(put)));
     let mut answers = leader.submit(vec![envelope(command)]).await?;

@@ -55,6 +55,10 @@ pub struct ClusterState {
     pub corrections: Corrections,
     /// Some schedules or executions may still go by the offset before the latest correction.
     pub retiming: bool,
+    /// The latest change of a calendar or of zone data that schedules have to follow.
+    pub replan_to: Revision,
+    /// Every schedule follows the changes up to this one.
+    pub replanned: Revision,
 }
 
 impl ClusterState {
@@ -110,6 +114,8 @@ impl Default for ClusterState {
             paused: None,
             paused_kinds: BTreeMap::new(),
             zone_release: String::new(),
+            replan_to: Revision::default(),
+            replanned: Revision::default(),
             revision: Revision::default(),
             raised_to: 0,
             id: 0,

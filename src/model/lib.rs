@@ -17,6 +17,7 @@
 
 pub mod access;
 pub mod after;
+pub mod almanac;
 pub mod brake;
 pub mod cluster;
 pub mod command;

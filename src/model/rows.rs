@@ -47,6 +47,9 @@ stored! {
     7, 1: crate::queue::KeyState;
     10, 1: crate::schedule::Schedule;
     11, 1: crate::schedule::ScheduleStatus;
+    100, 1: crate::almanac::Calendar;
+    101, 1: crate::almanac::CalendarUse;
+    102, 1: crate::almanac::Zones;
     12, 1: crate::execution::Execution;
     13, 1: crate::lease::Lease;
     14, 1: outcome::LineValue;

@@ -198,6 +198,8 @@ pub struct ScheduleStatus {
     /// First and last nominal time of each unbroken run of occurrences, ascending; at most [`RAN_MAX`]. They are not created
     /// again when the cursor has gone back.
     pub ran: Vec<(Timestamp, Timestamp)>,
+    /// Which calendars and zone data it is planned with: see [`crate::almanac`].
+    pub basis: Revision,
 }
 
 /// What became of the executions of a schedule that were due on one day. The ledger forgets successes much sooner.
@@ -303,6 +305,7 @@ impl ScheduleStatus {
             succeeded_at: None,
             offset: 0,
             ran: Vec::new(),
+            basis: Revision::new(0, 0),
         }
     }
 }

@@ -30,12 +30,10 @@ use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, SystemClock, TokioRuntime};
 use punctual_base::time::{Clock, Timestamp};
 use punctual_base::width;
-use punctual_calendar::ZoneData;
 use punctual_client::worker::Shutdown;
 use punctual_console::Console;
 use punctual_leader::clock::{KeptClock, NothingKept};
 use punctual_leader::peer_clocks::MeasuredClocks;
-use punctual_leader::rules::ZoneReleases;
 use punctual_leader::{Leader, LeaderParts};
 use punctual_raft::net::{ListenParts, Presence, TcpTransport, introduce, listen};
 use punctual_raft::{
@@ -82,7 +80,6 @@ pub(super) async fn serve(
         consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
         replica: Arc::clone(&replica),
         runtime: Arc::clone(&rt),
-        zones: ZoneReleases::bundled(),
         peers: Arc::new(peers),
         kept_clock: kept_clock(&config, data),
         settings,
@@ -97,7 +94,6 @@ pub(super) async fn serve(
         replica: Arc::clone(&replica),
         forward: Arc::clone(&raft.node) as Arc<dyn Forward>,
         runtime: Arc::clone(&rt),
-        zones: ZoneData::bundled(),
         free_bytes: Box::new(move || free_bytes(&data_path)),
         tls: tls.all(),
         config: api_config(&config, disk_reserve(&config, data.path())),

@@ -22,6 +22,7 @@
 
 mod after_end;
 mod records;
+mod replan;
 mod retiming;
 mod span;
 
@@ -40,6 +41,7 @@ use punctual_model::schedule::{
 };
 
 pub use records::local_ends;
+pub use replan::plan_change;
 pub use retiming::plan_retime;
 
 /// Occurrences created by one decision.
@@ -87,6 +89,7 @@ pub fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
         incarnation: schedule.incarnation,
         generation: schedule.generation,
         cursor: status.cursor,
+        basis: status.basis,
     }
 }
 

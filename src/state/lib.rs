@@ -34,6 +34,7 @@ pub mod resident;
 pub mod verify;
 
 mod admin;
+mod almanac;
 mod cancel;
 mod checks;
 mod dead_groups;

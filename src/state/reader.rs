@@ -16,6 +16,7 @@ use crate::resident::{Resident, read};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::almanac::CalendarUse;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
 use punctual_model::due::Level;
 use punctual_model::execution::{Execution, ExecutionState, FinalExecution, StoredPayload};
@@ -121,6 +122,16 @@ impl<'a> Reader<'a> {
         let (tenant, id) = (present.tenant, &present.id);
         let row = keys::generation(tenant, id, present.incarnation, generation);
         read(self.store, Family::Live, &row)
+    }
+
+    /// How many schedules name a calendar.
+    ///
+    /// # Errors
+    /// Any [`Fault`] of reading or decoding.
+    pub fn calendar_use(&self, tenant: TenantNo, name: &str) -> Result<u64, Fault> {
+        let row: Option<CalendarUse> =
+            read(self.store, Family::Meta, &keys::calendar_use(tenant, name))?;
+        Ok(row.unwrap_or_default().schedules)
     }
 
     /// An execution, open or final.

@@ -6,6 +6,7 @@
 //! Callers: its tests. Where the two differ, the contract (`command`, `model`) says who is wrong.
 
 mod admin;
+mod almanac;
 mod attempts;
 mod brakes;
 mod dependencies;
@@ -33,6 +34,7 @@ use std::collections::BTreeMap;
 use punctual_base::ids::{ExecutionId, OperationId, QueueId, Revision, ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
+use punctual_model::almanac::{Calendar, Zones};
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::AdminCommand;
@@ -135,6 +137,8 @@ struct Model {
     limits: Named<Limits>,
     brakes: BTreeMap<BrakeScope, Brake>,
     schedules: Named<Planned>,
+    calendars: Named<Calendar>,
+    zones: Zones,
     open: Named<Open>,
     chosen: Named<Chosen>,
     history: BTreeMap<Vec<u8>, Record>,
@@ -180,6 +184,8 @@ impl Model {
             limits: Named::new(),
             brakes: BTreeMap::new(),
             schedules: Named::new(),
+            calendars: Named::new(),
+            zones: Zones::default(),
             open: Named::new(),
             chosen: Named::new(),
             history: BTreeMap::new(),
@@ -274,6 +280,9 @@ impl Model {
                 ScheduleCommand::Trigger(c) => self.trigger(c),
                 ScheduleCommand::Fire(c) => self.fire(c),
                 ScheduleCommand::Remove(c) => self.remove(c),
+                ScheduleCommand::PutCalendar(c) => self.put_calendar(c),
+                ScheduleCommand::PutZones(c) => self.put_zones(c),
+                ScheduleCommand::Replan(c) => Ok(self.replan(c)),
             },
             Command::Execution(command) => match command {
                 ExecutionCommand::Submit(c) => self.submit(c),
@@ -306,6 +315,7 @@ impl Model {
             Command::Schedule(ScheduleCommand::Pause(c)) => &c.tenant,
             Command::Schedule(ScheduleCommand::Resume(c)) => &c.tenant,
             Command::Schedule(ScheduleCommand::Trigger(c)) => &c.tenant,
+            Command::Schedule(ScheduleCommand::PutCalendar(c)) => &c.tenant,
             Command::Execution(ExecutionCommand::Submit(c)) => &c.tenant,
             Command::Execution(ExecutionCommand::Cancel(c)) => &c.tenant,
             Command::Execution(ExecutionCommand::Delete(c)) => &c.tenant,

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -20,6 +21,7 @@ use punctual_base::ids::{
 };
 use punctual_base::time::Timestamp;
 use punctual_model::access::{SecretHash, Token};
+use punctual_model::almanac::Almanac;
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::{AppliedRow, ClusterState, Position};
 use punctual_model::feed::FeedState;
@@ -53,6 +55,8 @@ pub struct Resident {
     /// The singleton.
     pub cluster: ClusterState,
     pub feed: FeedState,
+    /// Shared, so that planning need not hold the memory.
+    pub almanac: Arc<Almanac>,
     /// Tenants by number.
     pub tenants: BTreeMap<TenantNo, Tenant>,
     /// Numbers by name.
@@ -106,6 +110,7 @@ impl Resident {
         state.cluster = read(view, Family::Meta, keys::CLUSTER)?.unwrap_or_default();
         ClusterState::check_level(state.cluster.level())?;
         state.feed = read(view, Family::Meta, keys::FEED)?.unwrap_or_default();
+        state.almanac = Arc::new(crate::almanac::load(view)?);
         each(view, Family::Meta, keys::TENANT, |key, row: Tenant| {
             state.insert_tenant(TenantNo(number(key, 0)?), row);
             Ok(())
@@ -364,7 +369,7 @@ pub fn read<T: Stored>(view: &dyn View, family: Family, key: &[u8]) -> Result<Op
         .transpose()
 }
 
-fn each<T: Stored>(
+pub(crate) fn each<T: Stored>(
     view: &dyn View,
     family: Family,
     tag: u8,

@@ -11,6 +11,7 @@
 mod pausing;
 mod put;
 mod removal;
+mod replan;
 mod retiming;
 
 pub(super) use pausing::pause_itself;
@@ -74,6 +75,7 @@ pub(super) const fn seen(schedule: &Schedule, status: &ScheduleStatus) -> Seen {
         incarnation: schedule.incarnation,
         generation: schedule.generation,
         cursor: status.cursor,
+        basis: status.basis,
     }
 }
 
@@ -130,6 +132,21 @@ pub(super) fn follow(
         status.state = ScheduleState::Completed { at: context.now };
     }
     arm(context, schedule, status);
+}
+
+/// As [`follow`], for a plan that may give a completed schedule a future again.
+fn follow_anew(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    plan: &Plan,
+) {
+    status.cursor = plan.cursor;
+    let is_completed = matches!(status.state, ScheduleState::Completed { .. });
+    if is_completed && upcoming(context, schedule, status, plan).is_some() {
+        status.state = ScheduleState::Active;
+    }
+    follow(context, schedule, status, plan);
 }
 
 /// What comes next by `plan`, whose cursor `status` has already.

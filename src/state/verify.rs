@@ -83,6 +83,7 @@ pub fn verify(view: &dyn View) -> Result<Report, Fault> {
         report: Report::default(),
         counts: BTreeMap::new(),
         usage: BTreeMap::new(),
+        calendar_use: BTreeMap::new(),
         parked: BTreeMap::new(),
         dead_groups: BTreeMap::new(),
     };
@@ -90,6 +91,7 @@ pub fn verify(view: &dyn View) -> Result<Report, Fault> {
     check.report.applied_index = check.report.applied.unwrap_or(0);
     check.watermarks();
     check.live()?;
+    check.calendars()?;
     check.lines()?;
     check.due_index()?;
     check.bodies()?;
@@ -110,6 +112,7 @@ struct Check<'a> {
     report: Report,
     counts: BTreeMap<(QueueNo, TenantNo), LineCounts>,
     usage: BTreeMap<TenantNo, TenantUsage>,
+    calendar_use: BTreeMap<(TenantNo, String), u64>,
     parked: BTreeMap<(TenantNo, String), u64>,
     /// By key of a group: dead letters found, less those that it counts.
     dead_groups: BTreeMap<Vec<u8>, i64>,

@@ -4,9 +4,10 @@
 //! Invariants: numbers are big-endian, so keys sort as their parts do; a name inside a key is last, or ends with a
 //! zero byte (no name holds one).
 
+mod almanac;
 mod trails;
 
-pub use trails::*;
+pub use {almanac::*, trails::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};

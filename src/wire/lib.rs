@@ -42,11 +42,13 @@
 
 mod audit;
 mod brake;
+mod calendar;
 mod cluster;
 mod dead_letters;
 mod execution;
 mod explain;
 mod feed;
+mod forecast;
 pub mod http_call;
 #[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
 mod in_process;
@@ -68,6 +70,7 @@ mod worker;
 
 pub use audit::{AuditLink, AuditRecord, LinkedRecord};
 pub use brake::{Brake, BrakeStatus};
+pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
 pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
     LeaderClock, Member, TransferLeadership, Transferred,
@@ -80,6 +83,7 @@ pub use execution::{
 };
 pub use explain::{ExplainedGate, Explanation, WaitingWork};
 pub use feed::{Feed, FeedEvent, FeedEvents};
+pub use forecast::{Forecast, ForecastSchedule};
 pub use http_call::{HttpCall, HttpPayload};
 pub use lease::{
     Claim, ClaimResult, CompleteItem, CompleteLeases, FailItem, FailLeases, Lease, LeaseRef,
@@ -120,5 +124,5 @@ pub use worker::{SignedOff, Worker};
 pub use punctual_base::vocabulary::{
     AttemptOutcome, BrakeMode, BrakeState, CancelMode, Cause, DayMatch, Dialect, DstGap,
     DstOverlap, ExecutionState, FinalReason, LostReason, Misfire, OnConflict, OperationAction,
-    Otherwise, PastPolicy, QueueOrder, Role, RunIf, SkipReason,
+    Otherwise, PastPolicy, QueueOrder, Role, Roll, RunIf, SkipReason,
 };

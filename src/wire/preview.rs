@@ -21,7 +21,7 @@ pub struct Preview {
     /// Resolves `H` and jitter as for the schedule of this name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule_id: Option<String>,
-    /// Tenant that owns that schedule.
+    /// Tenant that owns that schedule, and the calendars of the rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
 }
@@ -78,7 +78,7 @@ pub struct PreviewedOccurrence {
     pub due_at: Instant,
     /// The nominal time on the wall clock of the rule's zone.
     pub local: String,
-    /// Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`.
+    /// Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`, `rolled`.
     pub reason: String,
 }
 

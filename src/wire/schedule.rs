@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use crate::{
     CatchUp, Cause, DayMatch, Dialect, DstGap, DstOverlap, ExecutionState, FinalReason, HttpCall,
     Instant, ItemStatus, Json, MisfirePolicy, Notify, OnCompleted, Overlap, OverlapPolicy,
-    PastPolicy, Paused, RetryPolicy, SkipReason, Span, Timeouts, View,
+    PastPolicy, Paused, RetryPolicy, Roll, SkipReason, Span, Timeouts, View,
 };
 
 /// A rule that produces executions. In a request only `rule` is required; what the server sets (`status`,
@@ -122,6 +122,9 @@ pub struct Rule {
     pub calendars: Option<Vec<String>>,
     /// Local dates (`2026-12-24`) without occurrences, at most 1,000.
     pub exclude_dates: Option<Vec<String>>,
+    /// Where an occurrence on an excluded date moves; `null`: it is skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub roll: Option<Roll>,
 }
 
 impl Rule {

@@ -33,7 +33,7 @@ const pages = {
   versions: '/t/default/schedules/billing.close/versions', executions: '/t/default/executions',
   execution: `/t/default/executions/${dead}`, 'dead-letters': '/t/default/dead-letters',
   'dead-letter-group': `/t/default/dead-letters/${group}`, queues: '/queues', queue: '/queues/reports', operations: '/operations', tenants: '/tenants',
-  workers: '/workers', cluster: '/cluster', audit: '/audit',
+  forecast: '/forecast', workers: '/workers', cluster: '/cluster', audit: '/audit',
   edit: '/do/patchSchedule?tenant=default&schedule=billing.close', pause: '/do/pauseQueue?queue=reports', none: '/queues/none/at/all',
   busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
 };

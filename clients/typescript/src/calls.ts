@@ -209,6 +209,40 @@ export interface BrakeStatus {
 /** Which occurrence is skipped when the buffer is full. */
 export type BufferDrop = "newest" | "oldest";
 
+/** Local dates on which the schedules that name it do not fire. Dates override rules; including overrides excluding. */
+export interface Calendar {
+  /** Its name; in a request, that of the path. */
+  calendar?: string | null;
+  /** Free text for people. */
+  description?: string | null;
+  /** Single dates without occurrences, as `2026-12-24`. */
+  exclude_dates?: string[] | null;
+  /** Days of every year: day, month and weekday as in cron (`25 DEC *`, `* * SAT,SUN`), or `easter+1`. */
+  exclude_rules?: string[] | null;
+  /** Counts the changes of its definition, from 1. */
+  generation?: number | null;
+  /** Single dates that are not excluded, whatever the rest says. */
+  include_dates?: string[] | null;
+  /** Exceptions from `exclude_rules`, written in the same way. */
+  include_rules?: string[] | null;
+  /** Its ETag; checked if a request has it. */
+  revision?: string | null;
+  /** Set by the server; ignored in requests. */
+  status?: CalendarStatus | null;
+}
+
+/** Who uses a calendar, and whether they follow its latest change. */
+export interface CalendarStatus {
+  /** In a dry run: what the change would move. */
+  moves: Moves | null;
+  /** Some of them may still show times of an earlier definition. */
+  replanning: boolean;
+  /** How many schedules name the calendar now. */
+  schedules: number;
+  /** When this definition was written. */
+  updated_at: Instant;
+}
+
 /** Body of `:cancel`; may be left out. */
 export interface Cancel {
   /** What happens to an execution that is leased. */
@@ -790,6 +824,34 @@ export type FinalReason =
   | "removed"
   | "dependency_unmet";
 
+/** Answer of `/v1/forecast`: occurrences by minute. */
+export interface Forecast {
+  /** The schedules with the most occurrences in these minutes; at most 100. */
+  busiest: ForecastSchedule[];
+  /** How many of them were read. */
+  examined: number;
+  /** Occurrences that become due in each minute. */
+  minutes: number[];
+  /** `minutes` is an estimate from those, and `busiest` names only some. */
+  sampled: boolean;
+  /** How many schedules the tenants have. */
+  schedules: number;
+  /** Beginning of the first minute. */
+  start: Instant;
+}
+
+/** What one schedule adds to a forecast. */
+export interface ForecastSchedule {
+  /** How often it fires in these minutes. */
+  occurrences: number;
+  /** Queue of its executions. */
+  queue: string;
+  /** Name of the schedule. */
+  schedule_id: string;
+  /** Tenant that owns the schedule. */
+  tenant: string;
+}
+
 /** One definition of a schedule, present or earlier. */
 export interface Generation {
   /** It is the definition in force. */
@@ -1047,6 +1109,26 @@ export interface MisfirePolicy {
   policy?: Misfire | null;
   /** From 3s to 365d. */
   threshold?: Span | null;
+}
+
+/** The first occurrence of a schedule that would differ. */
+export interface Move {
+  /** Its nominal time with the change; `null`: there is none. */
+  after: Instant | null;
+  /** Its nominal time without the change; `null`: there is none. */
+  before: Instant | null;
+  /** Name of the schedule. */
+  schedule_id: string;
+  /** Tenant that owns the schedule. */
+  tenant: string;
+}
+
+/** Schedules that a change would make fire at other times within a year. */
+export interface Moves {
+  /** By tenant, then by name. */
+  items: Move[];
+  /** Not all schedules were examined: repeat the dry run with this as `cursor`. */
+  next_cursor: string | null;
 }
 
 /** A token with its secret, which is told this once. */
@@ -1354,7 +1436,7 @@ export interface Preview {
   rule: Rule;
   /** Resolves `H` and jitter as for the schedule of this name. */
   schedule_id?: string | null;
-  /** Tenant that owns that schedule. */
+  /** Tenant that owns that schedule, and the calendars of the rule. */
   tenant?: string | null;
 }
 
@@ -1384,7 +1466,7 @@ export interface PreviewedOccurrence {
   local: string;
   /** The instant that the calendar gives. */
   nominal_at: Instant;
-  /** Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`. */
+  /** Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`, `rolled`. */
   reason: string;
 }
 
@@ -1421,6 +1503,14 @@ export interface Problem {
   title: string;
   /** A URI reference that names the code, below `/docs`. */
   type: string;
+}
+
+/** Body of `PUT /v1/tzdata`: a release of the IANA time zone database. */
+export interface PutTzdata {
+  /** Its name, such as `2026f`. */
+  release: string;
+  /** TZif files in base64, by the names of their zones. A zone that is left out stays as it is. */
+  zones: Record<string, string>;
 }
 
 /** A named line of work, served by workers of every tenant. */
@@ -1743,6 +1833,9 @@ export interface RevokeResult {
 /** What a token is for. A token may have several. */
 export type Role = "viewer" | "producer" | "worker" | "operator" | "admin";
 
+/** Where an occurrence on an excluded date moves. */
+export type Roll = "next" | "previous";
+
 /** Body of `:rotate`: what becomes of the former secret. */
 export interface RotateToken {
   /** From 0s to 30d. */
@@ -1781,6 +1874,8 @@ export interface Rule {
   jitter?: Span | null;
   /** Most executions that the rule creates; then the schedule is completed. */
   max_occurrences?: number | null;
+  /** Where an occurrence on an excluded date moves; `null`: it is skipped. */
+  roll?: Roll | null;
   /** RFC 5545 recurrence text, at most 8,000 bytes. */
   rrule?: string | null;
   /** No occurrence before it (inclusive). */
@@ -2219,6 +2314,22 @@ export interface TriggerSchedule {
   reason?: string | null;
 }
 
+/** The zone data that the cluster plans with. */
+export interface Tzdata {
+  /** `null`: none was ever activated, so it is the release in the binary. */
+  activated_at: Instant | null;
+  /** The release in the binary of the node that answers. */
+  bundled: string;
+  /** In a dry run: what the change would move. */
+  moves: Moves | null;
+  /** Name of the active release. */
+  release: string;
+  /** Some schedules may still show times of the former release. */
+  replanning: boolean;
+  /** How many time zones it has, aliases included. */
+  zones: number;
+}
+
 /** A key that only one open execution of the tenant may hold. */
 export interface Unique {
   /** Any text of 1 to 256 bytes. */
@@ -2471,6 +2582,20 @@ export abstract class Calls {
   ): Promise<Feed> {
     const { idempotency_key, ...query } = options;
     return this.call("PUT", "/v1/feed", { body, query, headers: { "Idempotency-Key": idempotency_key } });
+  }
+
+  /** Occurrences by minute; estimated from a sample when there are many schedules. */
+  getForecast(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      start?: string | null;
+      minutes?: number | null;
+      tenant?: string | null;
+      queue?: string | null;
+    } = {},
+  ): Promise<Forecast> {
+    return this.call("GET", "/v1/forecast", { query: options });
   }
 
   /** Lists the kinds that are paused, by name. */
@@ -2911,6 +3036,86 @@ export abstract class Calls {
     );
   }
 
+  /** Lists calendars by name. */
+  listCalendars(
+    tenant: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<Calendar>> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/calendars`, { query: options });
+  }
+
+  /** Deletes a calendar that no schedule names. */
+  deleteCalendar(
+    tenant: string,
+    calendar: string,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+      if_match?: string;
+    } = {},
+  ): Promise<null> {
+    const { idempotency_key, if_match, ...query } = options;
+    return this.call(
+      "DELETE",
+      `/v1/tenants/${part(tenant)}/calendars/${part(calendar)}`,
+      { query, headers: { "Idempotency-Key": idempotency_key, "If-Match": if_match } },
+    );
+  }
+
+  /** Reads a calendar. */
+  getCalendar(
+    tenant: string,
+    calendar: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Calendar> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/calendars/${part(calendar)}`, { query: options });
+  }
+
+  /** Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move. */
+  putCalendar(
+    tenant: string,
+    calendar: string,
+    body: Calendar,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      cursor?: string | null;
+      idempotency_key?: string;
+      if_match?: string;
+      if_none_match?: string;
+    } = {},
+  ): Promise<Calendar> {
+    const { idempotency_key, if_match, if_none_match, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/tenants/${part(tenant)}/calendars/${part(calendar)}`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match } },
+    );
+  }
+
+  /** Its last ten definitions, newest first. */
+  listCalendarGenerations(
+    tenant: string,
+    calendar: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<Calendar>> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/calendars/${part(calendar)}/generations`, { query: options });
+  }
+
   /** Lists dead letters. */
   listDeadLetters(
     tenant: string,
@@ -3215,6 +3420,7 @@ export abstract class Calls {
       cursor?: string | null;
       view?: "basic" | "full" | null;
       state?: string | null;
+      calendar?: string | null;
       prefix?: string | null;
       queue?: string | null;
       kind?: string | null;
@@ -3573,6 +3779,30 @@ export abstract class Calls {
     } = {},
   ): Promise<Token> {
     return this.call("GET", "/v1/tokens:self", { query: options });
+  }
+
+  /** Says which zone data is active. */
+  getTzdata(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Tzdata> {
+    return this.call("GET", "/v1/tzdata", { query: options });
+  }
+
+  /** Activates zone data on all nodes; schedules are replanned. A dry run lists what would move. */
+  putTzdata(
+    body: PutTzdata,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      cursor?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Tzdata> {
+    const { idempotency_key, ...query } = options;
+    return this.call("PUT", "/v1/tzdata", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
   /** What comes next, over all schedules, by time. */

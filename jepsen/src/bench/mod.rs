@@ -11,6 +11,7 @@ pub mod drain;
 pub mod drills;
 pub mod load;
 pub mod pages;
+pub mod replan;
 pub mod report;
 pub mod resting;
 pub mod workloads;

@@ -23,7 +23,7 @@ struct Options {
     /// Nodes: 1 or 3.
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11.
+    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; replan.
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -82,6 +82,9 @@ async fn run(options: &Options) -> Result<(), String> {
                 }
             }
             "w6" => print(workloads::every_minute(&fresh().await?, 10_000 / scale, 3).await?),
+            "replan" => {
+                print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?)
+            }
             "w7" => {
                 print(drills::failover(50 / scale, false).await?);
                 print(drills::failover(50 / scale, true).await?);

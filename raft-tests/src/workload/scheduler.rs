@@ -26,7 +26,6 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_leader::clock::NothingKept;
 use punctual_leader::peer_clocks::MeasuredClocks;
-use punctual_leader::rules::ZoneReleases;
 use punctual_leader::{Leader, LeaderParts, LeaderSettings};
 use punctual_raft::{Consensus, ForwardHandler};
 use punctual_state::digest::{Digest, Digests, Scope};
@@ -142,7 +141,6 @@ impl Workload for SchedulerWorkload {
                 consensus,
                 replica,
                 runtime: Arc::clone(&node.rt),
-                zones: ZoneReleases::bundled(),
                 peers: Arc::new(peers),
                 kept_clock: Arc::new(NothingKept),
                 settings,

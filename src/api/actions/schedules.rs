@@ -12,10 +12,11 @@ use crate::issues::{At, Issues};
 use crate::locks::Held;
 use crate::problem::{Code, Error};
 use crate::reads::{tenant_no, total_open};
-use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::When;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
+use punctual_model::almanac::Almanac;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{Plan, PutSchedule, ScheduleCommand};
 use punctual_model::command::{Command, Expect};
@@ -111,7 +112,7 @@ impl Api {
 
     /// Validates and plans a put. `None`: something of the present schedule is due and must be decided first.
     pub(super) fn plan_put(&self, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
-        let (_, present) = self.present(call, &put.tenant, &put.id)?;
+        let (no, present) = self.present(call, &put.tenant, &put.id)?;
         if let Some((row, _)) = &present
             && !call.rights.reaches_work_in(&self.state(call), row.queue)
         {
@@ -135,13 +136,23 @@ impl Api {
                 ))?
             }
         };
-        let definition = self.define((&put.tenant, &put.id), body, present.as_ref(), now)?;
+        let almanac = Arc::clone(&self.state(call).almanac);
+        let definition = self.define(
+            (&put.tenant, &put.id),
+            (&almanac, no),
+            body,
+            present.as_ref(),
+            now,
+        )?;
+        let basis = almanac.basis(no, &definition.spec.rule);
         call.reaches_queue(&definition.queue)?;
         if let Some(notify) = &definition.spec.template.notify {
             call.reaches_queue(&notify.queue)?;
         }
         let Some((row, status)) = &present else {
-            return self.planned(put, definition, None, now).map(Some);
+            return self
+                .planned(call, put, (definition, basis), None, now)
+                .map(Some);
         };
         let queue = self
             .state(call)
@@ -153,12 +164,14 @@ impl Api {
             return Ok(None);
         }
         let present = Some((row, status, is_same));
-        self.planned(put, definition, present, now).map(Some)
+        self.planned(call, put, (definition, basis), present, now)
+            .map(Some)
     }
 
     fn define(
         &self,
         (tenant, id): (&TenantId, &ScheduleId),
+        (almanac, no): (&Almanac, TenantNo),
         body: wire::Schedule,
         present: Option<&(Schedule, ScheduleStatus)>,
         now: Timestamp,
@@ -166,7 +179,8 @@ impl Api {
         let mut issues = Issues::default();
         let name = identity(tenant, id);
         let context = RuleContext {
-            zones: &self.zones,
+            zones: &self.compiler.zones(almanac),
+            calendars: &|name| self.compiler.calendar(almanac, no, name),
             now,
             previous: present.map(|(row, _)| &row.spec.rule),
             identity: &name,
@@ -177,8 +191,9 @@ impl Api {
 
     fn planned(
         &self,
+        call: &Call,
         put: &Put,
-        definition: Definition,
+        (definition, mut basis): (Definition, Revision),
         present: Option<(&Schedule, &ScheduleStatus, bool)>,
         now: Timestamp,
     ) -> Result<PutSchedule, Error> {
@@ -190,16 +205,17 @@ impl Api {
                 next: status.next,
             },
             Some((row, status, false)) => {
-                let plan = if let Some(record) = self.dropped(put, row, status, now)? {
+                let plan = if let Some(record) = self.dropped(call, put, row, status, now)? {
                     dropped.push(record);
                     planner::plan_dropped(status, &definition.compiled, now)
                 } else if goes_on(row, status, &definition, now) {
+                    basis = status.basis;
                     Plan {
                         cursor: status.cursor,
                         next: status.next,
                     }
                 } else {
-                    let former = self.compiled(&put.tenant, row)?;
+                    let former = self.compiled(&self.state(call), &put.tenant, (row, status))?;
                     let remains = planner::remains(status, &former, now);
                     (dropped, kept) = (remains.skipped, remains.kept);
                     planner::plan_put(Some(status), &definition.spec, &definition.compiled, now)
@@ -230,12 +246,14 @@ impl Api {
             expect,
             dropped,
             kept,
+            basis,
         })
     }
 
     /// The record of undecided occurrences that `pending=drop` gives up.
     fn dropped(
         &self,
+        call: &Call,
         put: &Put,
         row: &Schedule,
         status: &ScheduleStatus,
@@ -245,7 +263,7 @@ impl Api {
             .next
             .filter(|next| put.drops_pending && next.due_at <= now);
         let Some(first) = due else { return Ok(None) };
-        let former = self.compiled(&put.tenant, row)?;
+        let former = self.compiled(&self.state(call), &put.tenant, (row, status))?;
         let end = now.plus(Millis(1));
         let count = former.count(first.nominal_at, end, DROPPED_COUNT_MAX);
         let last = former

@@ -9,6 +9,8 @@ use punctual_wire as wire;
 /// Kinds of objects that records are about: the first half of an action.
 pub const OBJECTS: &[&str] = &[
     "schedule",
+    "calendar",
+    "tzdata",
     "execution",
     "operation",
     "lease",
@@ -39,10 +41,12 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
     let target = record.target.as_str();
     let object = record.action.split('.').next().unwrap_or_default();
     let (tenant, id) = match object {
-        "schedule" | "execution" | "operation" | "lease" | "key" => match target.split_once('/') {
-            Some((tenant, id)) => (Some(tenant), id),
-            None => (None, target),
-        },
+        "schedule" | "calendar" | "execution" | "operation" | "lease" | "key" => {
+            match target.split_once('/') {
+                Some((tenant, id)) => (Some(tenant), id),
+                None => (None, target),
+            }
+        }
         "tenant" => (Some(target), target),
         _ => (None, target),
     };

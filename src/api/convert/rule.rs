@@ -1,10 +1,12 @@
 //! Rules, in both directions.
 
+use std::collections::BTreeSet;
+
 use crate::issues::{At, Issues};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::date::CivilDate;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{self as calendar, Compiled, RuleError, ZoneData};
+use punctual_calendar::{self as calendar, Calendars, Compiled, RuleError, ZoneData};
 use punctual_wire as wire;
 use punctual_wire::limits;
 
@@ -13,6 +15,8 @@ use punctual_wire::limits;
 pub struct RuleContext<'a> {
     /// Zone data in use.
     pub zones: &'a ZoneData,
+    /// Those of the tenant.
+    pub calendars: &'a Calendars<'a>,
     /// Now, on the cluster's clock: the default anchor.
     pub now: Timestamp,
     /// The stored rule that this one replaces: its anchor is kept.
@@ -52,11 +56,18 @@ pub fn rule(
         issues.span(&at.key("jitter"), v, &limits::JITTER_MS)
     });
     spec.calendars = wire.calendars.unwrap_or_default();
-    spec.exclude_dates = dates(issues, at, &wire.exclude_dates.unwrap_or_default());
+    check_calendars(issues, &at.key("calendars"), &spec.calendars);
+    spec.exclude_dates = dates(
+        issues,
+        &at.key("exclude_dates"),
+        wire.exclude_dates,
+        &limits::EXCLUDE_DATES,
+    );
+    spec.roll = wire.roll;
     if before && !issues.is_empty() {
         return None;
     }
-    match Compiled::new(&spec, context.zones, context.identity) {
+    match Compiled::with_calendars(&spec, context.zones, context.identity, context.calendars) {
         Ok(compiled) => Some((spec, compiled)),
         Err(errors) => {
             for error in errors {
@@ -181,9 +192,22 @@ fn whole_second(at: Timestamp) -> Timestamp {
     Timestamp::from_millis(at.millis().div_euclid(1_000) * 1_000)
 }
 
-fn dates(issues: &mut Issues, at: &At<'_>, texts: &[String]) -> Vec<CivilDate> {
-    let place = at.key("exclude_dates");
-    issues.length(&place, texts.len(), &limits::EXCLUDE_DATES);
+fn check_calendars(issues: &mut Issues, at: &At<'_>, names: &[String]) {
+    issues.length(at, names.len(), &limits::RULE_CALENDARS);
+    if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
+        issues.add(at, "invalid", "names a calendar twice");
+    }
+}
+
+/// A list of local dates, sorted and each once.
+pub(crate) fn dates(
+    issues: &mut Issues,
+    place: &At<'_>,
+    texts: Option<Vec<String>>,
+    bound: &limits::Bound,
+) -> Vec<CivilDate> {
+    let texts = texts.unwrap_or_default();
+    issues.length(place, texts.len(), bound);
     let mut dates = Vec::with_capacity(texts.len());
     for (i, text) in texts.iter().enumerate() {
         match text.parse() {
@@ -209,6 +233,7 @@ pub fn rule_out(model: &RuleSpec) -> wire::Rule {
         end_at: model.end_at.map(wire::Instant),
         max_occurrences: model.max_occurrences,
         jitter: Some(model.jitter.into()),
+        roll: model.roll,
         calendars: Some(model.calendars.clone()),
         exclude_dates: Some(
             model
@@ -296,6 +321,7 @@ mod tests {
         let root = At::Root;
         let context = RuleContext {
             zones: &zones,
+            calendars: &|_| None,
             now: NOW,
             previous: None,
             identity: "default/x",
@@ -361,8 +387,8 @@ mod tests {
             ),
             (
                 r#"{"every":"5s","calendars":["holidays"]}"#,
-                "/rule/calendars",
-                "not_supported",
+                "/rule/calendars/0",
+                "calendar_unknown",
             ),
             (
                 r#"{"every":"1d","exclude_dates":["2026-02-30"]}"#,

@@ -115,7 +115,7 @@ fn pack(api: &Api) -> Result<Packing, Fault> {
         taken_at: api.runtime.clock().wall(),
         version: api.config.version.to_owned(),
         level: state.cluster.level(),
-        zones: api.zones.release().to_owned(),
+        zones: api.compiler.zones(&state.almanac).release().to_owned(),
         files: Vec::new(),
     };
     Ok(Packing::new(checkpoint, about))

@@ -210,7 +210,7 @@ fn shown(api: &Api, call: &Call) -> wire::Cluster {
         snapshot_index: status.snapshot,
         purged_index: status.purged,
         quorum_ack_age_ms: status.quorum_ack_age_ms,
-        tzdata: Some(api.zones.release().to_owned()),
+        tzdata: Some(api.compiler.zones(&resident.almanac).release().to_owned()),
         paused: resident.cluster.paused.as_ref().map(paused),
         log_time: has_begun(resident.applied.now).then(|| resident.applied.now.into()),
         clock,

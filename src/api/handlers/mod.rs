@@ -3,13 +3,16 @@
 pub mod audit;
 pub mod backup;
 mod brakes;
+mod calendars;
 pub mod cluster;
 mod dev_clock;
 pub mod executions;
 pub mod explain;
 mod feed;
+mod forecast;
 pub mod kinds;
 pub mod leases;
+mod moves;
 pub mod operations;
 mod overview;
 mod pauses;
@@ -19,6 +22,7 @@ pub mod system;
 mod tenant_deletion;
 pub mod tenants;
 pub mod tokens;
+mod tzdata;
 pub mod workers;
 
 use serde::Serialize;
@@ -42,6 +46,9 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Produce, executions::routes()));
     rows.extend(needing(Right::Produce, operations::routes()));
     rows.extend(explain::routes());
+    rows.extend(needing(Right::Operate, calendars::routes()));
+    rows.extend(tzdata::routes());
+    rows.push(forecast::route());
     rows.extend(needing(Right::Operate, queues::routes()));
     rows.extend(needing(Right::Operate, kinds::routes()));
     rows.extend(needing(Right::Operate, brakes::routes()));

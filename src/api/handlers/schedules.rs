@@ -221,6 +221,11 @@ fn reads() -> Vec<Route> {
                 "string",
                 "`active`, `paused`, `completed`; several with commas.",
             )
+            .param(
+                "calendar",
+                "string",
+                "Only those whose rule names this calendar.",
+            )
             .param("prefix", "string", "Only those whose names begin so.")
             .param("queue", "string", "Only those of this queue.")
             .param("kind", "string", "Only those of this kind.")

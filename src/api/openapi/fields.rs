@@ -30,6 +30,11 @@ pub(crate) const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
         &limits::PREVIEW_COUNT,
         Some(defaults::OCCURRENCES as u64),
     ),
+    (
+        "minutes",
+        &limits::FORECAST_MINUTES,
+        Some(limits::FORECAST_MINUTES.max),
+    ),
     ("min_index", &limits::LIMIT_VALUE, None),
     ("from_index", &limits::LIMIT_VALUE, None),
     ("page_size", &limits::PAGE_SIZE, Some(defaults::PAGE_SIZE)),

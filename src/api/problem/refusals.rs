@@ -36,6 +36,8 @@ impl From<Refusal> for Error {
             ),
             Refusal::QueueNotFound => (Code::QueueNotFound, "the queue does not exist"),
             Refusal::ScheduleNotFound => (Code::ScheduleNotFound, "the schedule does not exist"),
+            Refusal::CalendarNotFound => (Code::CalendarNotFound, "the calendar does not exist"),
+            Refusal::CalendarInUse { schedules } => return calendar_in_use(schedules),
             Refusal::ExecutionNotFound => (Code::ExecutionNotFound, "the execution does not exist"),
             Refusal::IdConflict => (
                 Code::IdConflict,
@@ -145,14 +147,21 @@ fn queue_in_use(open: u64) -> Error {
     Error::new(Code::QueueInUse, detail)
 }
 
+fn calendar_in_use(schedules: u64) -> Error {
+    let detail =
+        format!("schedules name the calendar ({schedules}); remove it from their rules first");
+    Error::new(Code::CalendarInUse, detail)
+}
+
 fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
     let (code, scope) = match quota {
         Quota::OpenExecutions | Quota::Operations => (Code::QuotaExceeded, "tenant"),
         Quota::MaxPending => (Code::QuotaExceeded, "queue"),
-        Quota::Schedules => (Code::QuotaReached, "tenant"),
+        Quota::Schedules | Quota::TenantCalendars => (Code::QuotaReached, "tenant"),
         Quota::Dependents => (Code::QuotaReached, "execution"),
         Quota::Tenants
         | Quota::Queues
+        | Quota::Calendars
         | Quota::Keys
         | Quota::PausedKinds
         | Quota::Tokens

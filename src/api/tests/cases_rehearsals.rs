@@ -24,6 +24,9 @@ const EVERY: &[(&str, &str, &str)] = &[
         r#"{"max_leased":2,"rate":{"count":5,"per":"1s"}}"#,
     ),
     ("PUT", "/v1/queues/q", r#"{"max_leased":7}"#),
+    ("PUT", "/v1/tenants/acme/calendars/c", "{}"),
+    ("DELETE", "/v1/tenants/acme/calendars/c", ""),
+    ("PUT", "/v1/tzdata", super::calendars::BERLIN_AS_UTC),
     ("PUT", "/v1/queues/q/brake", "{}"),
     ("PUT", "/v1/kinds/other/brake", r#"{"mode":"manual"}"#),
     ("PUT", "/v1/tenants/acme/keys/k/brake", r#"{"window":5}"#),
@@ -147,7 +150,7 @@ fn comparable(value: &mut Value) {
             members.retain(|name, value| match name.as_str() {
                 "revision" | "incarnation" | "upcoming" | "since" | "state_since" | "log_time"
                 | "figures" | "operation" | "sample" | "done" | "left" | "executions"
-                | "waits_for" | "hold_until" => false,
+                | "waits_for" | "hold_until" | "moves" | "replanning" => false,
                 "execution_id" => !is_minted(value),
                 name => !name.ends_with("_at") && !name.ends_with("_index"),
             });

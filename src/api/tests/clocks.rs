@@ -9,7 +9,7 @@ const HOUR: i64 = 3_600_000;
 const TENANT: &str = "/v1/tenants/default";
 
 /// Sets the clock, vouches for it, and waits until everything goes by it.
-async fn set_clock(node: &Node, by: i64) {
+pub(super) async fn set_clock(node: &Node, by: i64) {
     node.settled().await;
     let cluster = || node.api.replica.resident().cluster.clone();
     let wanted = cluster().corrections.offset() - by;

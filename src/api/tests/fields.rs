@@ -19,6 +19,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         r#"{"from":"2026-01-01T00:00:00Z","to":"2026-01-02T00:00:00Z"}"#,
         "",
     ),
+    ("Calendar", "PUT /v1/tenants/default/calendars/c", "{}", ""),
     ("Brake", "PUT /v1/kinds/k/brake", "{}", ""),
     (
         "Claim",

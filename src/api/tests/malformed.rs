@@ -351,12 +351,9 @@ async fn what_is_wrong_is_named_with_its_place() {
 }
 
 #[tokio::test]
-async fn features_of_later_versions_are_refused_by_name() {
+async fn notations_of_other_schedulers_are_refused_by_name() {
     let node = Node::leading();
-    for (body, pointer) in [(
-        r#"{"rule":{"every":"1h","calendars":["x"]}}"#,
-        "/rule/calendars",
-    )] {
+    for (body, pointer) in [(r#"{"rule":{"cron":"@reboot"}}"#, "/rule/cron")] {
         let answer = node
             .ask("PUT", "/v1/tenants/default/schedules/x", body)
             .await

@@ -25,6 +25,11 @@ const OTHERS: &[&str] = &[
     "listExecutions",
     "listSchedules",
     // They are about the tenant: only a token for all its queues changes it, and each sees its figures.
+    "deleteCalendar",
+    "getCalendar",
+    "listCalendarGenerations",
+    "listCalendars",
+    "putCalendar",
     "getKey",
     "getKeyBrake",
     "getTenant",

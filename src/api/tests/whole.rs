@@ -10,7 +10,6 @@ use crate::forward::Forwarded;
 use crate::testing::{Answered, Wire, each, request};
 use crate::tests::answers::answer;
 use crate::{Api, ApiConfig, Parts};
-use punctual_calendar::ZoneData;
 use punctual_leader::testing::Cluster;
 use punctual_raft::Forward;
 
@@ -40,7 +39,6 @@ impl Nodes {
                 replica,
                 forward: Arc::clone(wire) as Arc<dyn Forward>,
                 runtime,
-                zones: ZoneData::bundled(),
                 free_bytes: Box::new(|| None),
                 tls: Vec::new(),
                 config: ApiConfig {

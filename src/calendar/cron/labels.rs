@@ -4,11 +4,12 @@
 //! month.
 //! Callers: `fires` (which adds the zone), `warnings`.
 //! Invariants: labels lie in 1970 to 2199; every call looks at each month of those years at most
-//! once; dates in `excluded` (sorted day counts) never match.
+//! once; dates in `excluded` never match.
 
 use super::field::{Field, FieldExpr, Item};
 use super::{DayRule, Expr};
 use crate::civil::{DAY, END_LABEL, FIRST_LABEL, FIRST_YEAR, LAST_YEAR, weekday};
+use crate::days::{Exclusions, NONE};
 use punctual_base::rule::DayMatch;
 use punctual_base::time::date::{civil_from_days, days_from_civil, days_in_month};
 
@@ -109,7 +110,7 @@ impl Labels {
     }
 
     /// The first label at or after `from`.
-    pub(crate) fn next(&self, from: i64, excluded: &[i64]) -> Option<i64> {
+    pub(crate) fn next(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let from = from.max(FIRST_LABEL);
         if from >= END_LABEL {
             return None;
@@ -130,7 +131,7 @@ impl Labels {
     }
 
     /// The last label at or before `from`.
-    pub(crate) fn prev(&self, from: i64, excluded: &[i64]) -> Option<i64> {
+    pub(crate) fn prev(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let from = from.min(END_LABEL - 1);
         if from < FIRST_LABEL {
             return None;
@@ -151,7 +152,7 @@ impl Labels {
     }
 
     /// How many labels lie in `from..to`. Exact, and as cheap as looking at each month once.
-    pub(crate) fn count(&self, from: i64, to: i64, excluded: &[i64]) -> u64 {
+    pub(crate) fn count(&self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
         let (from, to) = (from.max(FIRST_LABEL), to.min(END_LABEL));
         if from >= to {
             return 0;
@@ -165,7 +166,7 @@ impl Labels {
     }
 
     /// How many days in `from..to` match.
-    fn count_days(&self, from: i64, to: i64, excluded: &[i64]) -> u64 {
+    fn count_days(&self, from: i64, to: i64, excluded: &Exclusions) -> u64 {
         let mut n = 0;
         let (mut year, mut month, _) = civil_from_days(from);
         while year <= i64::from(LAST_YEAR) {
@@ -186,7 +187,7 @@ impl Labels {
         n
     }
 
-    fn next_day(&self, mut year: i64, mut month: u8, excluded: &[i64]) -> Option<i64> {
+    fn next_day(&self, mut year: i64, mut month: u8, excluded: &Exclusions) -> Option<i64> {
         loop {
             (year, month) = self.month_after(year, month)?;
             let here = self.month(year, month, excluded);
@@ -196,7 +197,7 @@ impl Labels {
         }
     }
 
-    fn prev_day(&self, mut year: i64, mut month: u8, excluded: &[i64]) -> Option<i64> {
+    fn prev_day(&self, mut year: i64, mut month: u8, excluded: &Exclusions) -> Option<i64> {
         loop {
             (year, month) = self.month_before(year, month)?;
             let here = self.month(year, month, excluded);
@@ -240,7 +241,7 @@ impl Labels {
     }
 
     /// The matching days of one month.
-    fn month(&self, year: i64, month: u8, excluded: &[i64]) -> Month {
+    fn month(&self, year: i64, month: u8, excluded: &Exclusions) -> Month {
         let first = days_from_civil(year, month, 1);
         if !has(self.months, month.into()) || !self.has_year(year) {
             return Month { first, days: 0 };
@@ -260,15 +261,13 @@ impl Labels {
             DayRule::MonthDayOnly => by_month,
             DayRule::WeekdayOnly => by_week,
         };
-        let begin = excluded.partition_point(|d| *d < first);
-        for day in excluded
-            .iter()
-            .skip(begin)
-            .take_while(|d| **d < first + i64::from(length))
-        {
-            days &= !(1 << (day - first + 1));
-        }
+        days &= !excluded.of_month(year, month);
         Month { first, days }
+    }
+
+    /// The matching days of one month; the first is bit 1.
+    pub(crate) fn days_of(&self, year: i64, month: u8) -> u64 {
+        self.month(year, month, &NONE).days
     }
 
     fn next_time(&self, time: i64) -> Option<i64> {

@@ -13,6 +13,7 @@ pub(crate) mod days;
 pub(crate) mod parse;
 
 use super::civil::{DAY, END_LABEL, FIRST_YEAR};
+use crate::days::Exclusions;
 use days::DayFilter;
 use punctual_base::time::date::{civil_from_days, days_from_civil};
 
@@ -114,7 +115,7 @@ const SECONDS: u64 = (1 << 60) - 1;
 
 impl Rrule {
     /// The first label at or after `from` whose day is not excluded.
-    pub(crate) fn next(&self, mut from: i64, excluded: &[i64]) -> Option<i64> {
+    pub(crate) fn next(&self, mut from: i64, excluded: &Exclusions) -> Option<i64> {
         loop {
             let ruled = self.next_ruled(from.max(self.start));
             let at = self.extra.partition_point(|l| *l < from);
@@ -123,7 +124,7 @@ impl Rrule {
                 (a, b) => a.or(b)?,
             };
             let day = label.div_euclid(DAY);
-            if excluded.binary_search(&day).is_ok() {
+            if excluded.has(day) {
                 from = (day + 1) * DAY;
             } else if self.removed.binary_search(&label).is_ok() {
                 from = label + 1;
@@ -134,7 +135,7 @@ impl Rrule {
     }
 
     /// The last label at or before `from` whose day is not excluded.
-    pub(crate) fn prev(&self, mut from: i64, excluded: &[i64]) -> Option<i64> {
+    pub(crate) fn prev(&self, mut from: i64, excluded: &Exclusions) -> Option<i64> {
         loop {
             let ruled = self.prev_ruled(from.min(self.last));
             let at = self.extra.partition_point(|l| *l <= from);
@@ -144,7 +145,7 @@ impl Rrule {
                 (a, b) => a.or(b)?,
             };
             let day = label.div_euclid(DAY);
-            if excluded.binary_search(&day).is_ok() {
+            if excluded.has(day) {
                 from = day * DAY - 1;
             } else if self.removed.binary_search(&label).is_ok() {
                 from = label - 1;

@@ -281,10 +281,6 @@ fn each_refused_notation_is_recognised_and_told_what_to_write() {
         );
         seen.push(feature);
     }
-    let mut named = cron("0 9 * * *", "UTC");
-    named.calendars = vec!["holidays".into()];
-    assert_eq!(compile(&named).unwrap_err()[0].code, "rule_unsupported");
-    seen.push(Feature::NamedCalendars);
     for (text, feature) in [
         (
             "DTSTART:20260101T000000Z\nEXRULE:FREQ=DAILY\nRRULE:FREQ=DAILY",

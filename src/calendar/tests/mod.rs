@@ -2,6 +2,7 @@
 
 mod cases;
 mod doc;
+mod named;
 mod properties;
 mod recurrences;
 mod refusals;

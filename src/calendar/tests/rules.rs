@@ -162,25 +162,6 @@ fn a_bounded_answer_about_excluded_dates_says_that_there_is_more() {
 }
 
 #[test]
-fn named_calendars_add_their_dates() {
-    let mut spec = cron("0 9 * * *", "UTC");
-    spec.calendars = vec!["holidays".into()];
-    let dates = |name: &str| (name == "holidays").then(|| vec!["2026-05-01".parse().unwrap()]);
-    let zones = ZoneData::bundled();
-    let rule = Compiled::with_calendars(&spec, &zones, WHO, &dates).unwrap();
-    assert_eq!(
-        times(&rule, at("2026-04-30T10:00:00Z"), 1),
-        ["2026-05-02T09:00:00Z"]
-    );
-    spec.calendars.push("missing".into());
-    let errors = Compiled::with_calendars(&spec, &zones, WHO, &dates).unwrap_err();
-    assert_eq!(
-        (errors[0].pointer.as_str(), errors[0].code),
-        ("/calendars/1", "calendar_unknown")
-    );
-}
-
-#[test]
 fn jitter_is_stable_spread_and_ends_before_the_next_occurrence() {
     let mut spec = cron("*/5 * * * *", "UTC");
     spec.jitter = Millis::hours(1);

@@ -235,6 +235,7 @@ async fn coming(
         let found = seen.occurrences.iter().find(|o| o.nominal_at == at);
         match found.map(|o| o.reason.as_str()) {
             Some("gap_end") => "its time does not exist that day: the clock skips it",
+            Some("rolled") => "moved here from an excluded day",
             Some("shifted") => "moved by a clock change",
             Some("first_pass") => "its time comes twice that day: this is the first",
             Some("second_pass") => "its time comes twice that day: this is the second",

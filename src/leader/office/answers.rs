@@ -74,6 +74,7 @@ impl Office {
                     self.due.done(&entry);
                 }
             }
+            Origin::Replan(items) => self.replanning.answered(items, &outcome),
             Origin::Expire(keys) => self.expire_answered(keys),
             Origin::Removal(removed) if !matches!(outcome, Outcome::Refused(_)) => {
                 let mut ends = self.shared.board.ends.lock();
@@ -313,6 +314,7 @@ impl Office {
             Origin::Renewal => self.renewing = false,
             Origin::Due(_)
             | Origin::Fire(_)
+            | Origin::Replan(_)
             | Origin::Expire(_)
             | Origin::Removal(_)
             | Origin::Step { .. }

@@ -196,6 +196,7 @@ impl Office {
                     self.take_plot(one);
                 }
             }
+            Message::Replanned(pass, items) => self.take_plans(pass, items),
             Message::Step(operation, step) => self.take_step(operation, step),
             Message::Swept(swept) => self.take_sweep(swept),
             Message::Failed(fault) => self.ended = Some(Ended::Unfit(fault.to_string())),

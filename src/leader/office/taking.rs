@@ -18,6 +18,7 @@ use punctual_model::command::codec;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::command::{Command, Envelope};
 use punctual_raft::ProposeError;
+use punctual_state::resident::Resident;
 
 /// Why a node with a doubtful clock hands over.
 const CLOCK_DOUBTED: &str =
@@ -136,6 +137,17 @@ async fn judge_clock(shared: &Shared, term: u64) -> Result<Option<i64>, Ended> {
             }
         }
     }
+}
+
+/// A node that does not have the zone data in use must not plan.
+pub(super) fn check_zones(shared: &Shared, resident: &Resident) -> Result<(), Fault> {
+    let release = &resident.cluster.zone_release;
+    if release.is_empty() || shared.rules.compiler.zones(&resident.almanac).release() == release {
+        return Ok(());
+    }
+    Err(Fault::invariant(format!(
+        "zone data {release} is in use, and this node does not have it"
+    )))
 }
 
 /// The command that begins or renews an office of `node`.

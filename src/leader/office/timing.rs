@@ -238,6 +238,7 @@ impl Office {
             && self.firing.is_idle()
             && self.expired.is_empty()
             && self.plan_jobs == 0
+            && self.is_replanned()
             && self.flights.is_empty()
             && self.lanes.is_empty()
     }
@@ -247,6 +248,7 @@ impl Office {
         self.read_lines();
         self.search_parked();
         self.plan_schedules();
+        self.step_replanning();
         self.read_ahead();
         self.sweep();
         self.step_operations();
@@ -333,6 +335,7 @@ impl Office {
             self.claims.next_deadline(),
             self.hold_until,
             self.pace.next_look(),
+            self.replanning.next_look(),
         ];
         for at in others {
             look(at.unwrap_or(now + BEAT));

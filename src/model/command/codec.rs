@@ -236,6 +236,9 @@ macro_rules! commands {
             24, 1: Schedule(ScheduleCommand::Trigger(TriggerSchedule)), |_| 1;
             25, 1: Schedule(ScheduleCommand::Fire(FireOccurrences)), |c| 1 + c.steps.len();
             26, 1: Schedule(ScheduleCommand::Remove(RemoveSchedule)), |_| 1;
+            100, 1: Schedule(ScheduleCommand::PutCalendar(PutCalendar)), |_| 1;
+            101, 1: Schedule(ScheduleCommand::PutZones(PutZones)), |_| 1;
+            102, 1: Schedule(ScheduleCommand::Replan(ReplanSchedules)), |c| 1 + c.items.len();
             40, 1: Execution(ExecutionCommand::Submit(SubmitExecution)),
                 |c| match &c.after { Some(after) => 1 + after.executions.len(), None => 1 };
             41, 1: Execution(ExecutionCommand::Cancel(CancelExecution)), |_| 1;

@@ -273,6 +273,13 @@ pub enum Refusal {
         /// By this operation.
         operation: punctual_base::ids::OperationId,
     },
+    /// The calendar does not exist.
+    CalendarNotFound,
+    /// Schedules name the calendar.
+    CalendarInUse {
+        /// So many.
+        schedules: u64,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,6 +306,10 @@ pub enum Quota {
     Dependents,
     /// Brakes in the cluster.
     Brakes,
+    /// Calendars in the cluster.
+    Calendars,
+    /// Calendars of a tenant.
+    TenantCalendars,
 }
 
 impl Quota {
@@ -307,6 +318,7 @@ impl Quota {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Schedules => "schedules_max",
+            Self::Calendars | Self::TenantCalendars => "calendars_max",
             Self::OpenExecutions => "open_executions_max",
             Self::MaxPending => "max_pending",
             Self::Tenants => "tenants_max",

@@ -1,12 +1,15 @@
 //! Commands about schedules and their occurrences.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::command::Expect;
 use crate::execution::Cause;
 use crate::policy::Overlap;
 use crate::schedule::{CatchingUp, Planned, ScheduleSpec, SkipRecord};
-use punctual_base::ids::{QueueId, ScheduleId, TenantId, TenantNo};
+use punctual_base::ids::{CalendarId, QueueId, Revision, ScheduleId, TenantId, TenantNo};
+use punctual_base::rule::{CalendarSpec, ZoneRelease};
 use punctual_base::time::Timestamp;
 
 /// Most occurrences and skip records in one [`FireOccurrences`].
@@ -31,6 +34,12 @@ pub enum ScheduleCommand {
     Fire(FireOccurrences),
     /// Removes a completed schedule whose time to be kept has passed.
     Remove(RemoveSchedule),
+    /// Creates, replaces or deletes a named calendar.
+    PutCalendar(PutCalendar),
+    /// Activates zone data.
+    PutZones(PutZones),
+    /// Lets schedules follow such changes.
+    Replan(ReplanSchedules),
 }
 
 /// What the action planned, from the replicated zone data. The cursor is never earlier than the present one and `next`
@@ -49,6 +58,7 @@ pub struct Seen {
     pub incarnation: u64,
     pub generation: u64,
     pub cursor: Timestamp,
+    pub basis: Revision,
 }
 
 /// Creates or replaces a schedule. Equal content answers `unchanged` and changes nothing. Occurrences already due
@@ -73,6 +83,8 @@ pub struct PutSchedule {
     /// The occurrence of the former rule whose jittered due time lies ahead: it is created by the former definition, and the
     /// new rule begins at once.
     pub kept: Option<Planned>,
+    /// What `plan` was made with: the latest calendars and zone data or, if the rule stays, the schedule's own basis.
+    pub basis: Revision,
 }
 
 /// Deletes a schedule. One created by the same entry answers `Superseded`: its successor would have its incarnation.
@@ -190,4 +202,47 @@ pub struct RemoveSchedule {
     pub id: ScheduleId,
     /// Which schedule of that name.
     pub incarnation: u64,
+}
+
+/// Creates, replaces or deletes a calendar. One that a schedule names is not deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutCalendar {
+    pub tenant: TenantId,
+    pub id: CalendarId,
+    /// `None` deletes it.
+    pub spec: Option<Arc<CalendarSpec>>,
+    pub expect: Expect,
+}
+
+/// Activates zone data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutZones {
+    /// It has every zone of the active one.
+    pub release: Arc<ZoneRelease>,
+    /// Revision of the active one, as the action read it; another one answers `Superseded`.
+    pub seen: Revision,
+}
+
+/// Gives schedules plans by newer calendars and zone data. Answers how many took theirs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplanSchedules {
+    pub items: Vec<Replan>,
+    /// The leader has seen that every schedule follows the changes up to this one.
+    pub through: Revision,
+}
+
+/// The new plan of one schedule; passed over unless `seen` and `revision` still hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replan {
+    pub tenant: TenantNo,
+    pub id: ScheduleId,
+    pub seen: Seen,
+    /// A pause or a resume changes only this.
+    pub revision: Revision,
+    /// The new one.
+    pub basis: Revision,
+    /// What the former basis leaves to decide; at most [`STEPS_MAX`].
+    pub steps: Vec<Step>,
+    /// `None`: only the basis changes.
+    pub plan: Option<Plan>,
 }

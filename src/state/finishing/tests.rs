@@ -47,6 +47,7 @@ fn put(world: &mut World, spec: ScheduleSpec) {
             expect: Expect::Any,
             dropped: Vec::new(),
             kept: None,
+            basis: Default::default(),
         },
     ))));
     assert!(matches!(outcome, Outcome::Schedule { .. }), "{outcome:?}");
@@ -73,6 +74,7 @@ fn fire(world: &mut World, next: Option<Timestamp>) -> ExecutionId {
         tenant: TENANT,
         id: daily(),
         seen: Seen {
+            basis: Default::default(),
             incarnation: row.incarnation,
             generation: row.generation,
             cursor: at.cursor,

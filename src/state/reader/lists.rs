@@ -11,6 +11,7 @@ mod audit;
 mod groups;
 mod merge;
 mod page;
+mod sample;
 mod search;
 mod selector;
 mod walk;

@@ -19,6 +19,7 @@ use crate::machine::Machine;
 use crate::replica::Replica;
 use crate::testkit::rows;
 use punctual_model::access::Token;
+use punctual_model::almanac::{Calendar, CalendarUse, Zones};
 use punctual_model::brake::Brake;
 use punctual_model::cluster::AppliedRow;
 use punctual_model::cluster::ClusterState;
@@ -95,7 +96,7 @@ fn print(line: &Line) -> String {
 /// `$do` with `$row` as the type of the stored values of `$kind`.
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
-        with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState
+        with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
             FeedState FeedRow ChainPoint AuditLink DeletedTenant
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
             ChosenId UniqueHolder DeletedQueue Brake Token DeadGroup Operation)

@@ -12,6 +12,7 @@ use crate::testkit::rows;
 use punctual_base::ids::{OperationId, QueueNo, ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
+use punctual_model::almanac::{Calendar, Zones};
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
@@ -45,6 +46,8 @@ pub(super) struct Observed {
     brakes: BTreeMap<BrakeScope, Brake>,
     schedules: Named<(Schedule, ScheduleStatus)>,
     former: BTreeMap<(u32, String, u64, u64), Schedule>,
+    calendars: Named<Calendar>,
+    zones: Zones,
     executions: Named<Execution>,
     leases: Named<Lease>,
     bodies: Named<Vec<u8>>,
@@ -74,6 +77,8 @@ impl Observed {
             differ_in("operations", &self.operations, &other.operations),
             differ_in("schedules", &self.schedules, &other.schedules),
             differ_in("earlier definitions", &self.former, &other.former),
+            differ_in("calendars", &self.calendars, &other.calendars),
+            differ("zone data", &self.zones, &other.zones),
             differ_in("executions", &self.executions, &other.executions),
             differ_in("leases", &self.leases, &other.leases),
             differ_in("bodies", &self.bodies, &other.bodies),
@@ -117,6 +122,8 @@ pub(super) fn of_model(model: &Model) -> Observed {
         now: model.now,
         cluster: model.cluster.clone(),
         tenants: model.tenants.clone(),
+        calendars: model.calendars.clone(),
+        zones: model.zones.clone(),
         queues: model.queues.clone(),
         deleted_queues: model.deleted_queues.clone(),
         tokens: model.tokens.clone(),
@@ -299,6 +306,7 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
         seen.keys.insert((tenant.0, name.clone()), row.clone());
     }
     see_live(&mut seen, view);
+    see_almanac(&mut seen, view);
     see_lines(&mut seen, view);
     see_keys(&mut seen, view);
     for (key, body) in rows(view, Family::Body, b"E") {
@@ -344,6 +352,16 @@ fn see_history(seen: &mut Observed, view: &dyn View) {
             other => panic!("tag {other}"),
         };
         seen.history.insert(key, record);
+    }
+}
+
+fn see_almanac(seen: &mut Observed, view: &dyn View) {
+    for (key, bytes) in rows(view, Family::Meta, b"N") {
+        seen.calendars
+            .insert(named(&key), value::decode(&bytes).expect("a calendar"));
+    }
+    for bytes in rows(view, Family::Meta, b"Z").values() {
+        seen.zones = value::decode(bytes).expect("zone data");
     }
 }
 

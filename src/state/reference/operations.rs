@@ -234,7 +234,11 @@ impl Model {
         template.retry = changes.retry.unwrap_or(template.retry.clone());
         template.timeouts = changes.timeouts.unwrap_or(template.timeouts);
         let (cursor, next) = (status.cursor, status.next);
+        let basis = self.schedules[&(row.tenant.0, row.id.to_string())]
+            .status
+            .basis;
         self.put(&PutSchedule {
+            basis,
             tenant: command.tenant.clone(),
             id: row.id,
             queue: changes
@@ -243,6 +247,7 @@ impl Model {
             spec: row.spec,
             plan: Plan { cursor, next },
             seen: Some(Seen {
+                basis,
                 incarnation: row.incarnation,
                 generation: row.generation,
                 cursor,

@@ -28,6 +28,7 @@ impl Planned {
             incarnation: self.row.incarnation,
             generation: self.row.generation,
             cursor: self.status.cursor,
+            basis: self.status.basis,
         }
     }
 
@@ -71,6 +72,13 @@ impl Model {
                 return Err(Refusal::Superseded);
             }
         }
+        let stays =
+            |p: &Planned| (&p.row.spec.rule, p.status.basis) == (&command.spec.rule, command.basis);
+        if !present.as_ref().is_some_and(stays)
+            && self.basis(tenant, &command.spec.rule) != Some(command.basis)
+        {
+            return Err(Refusal::Superseded);
+        }
         self.may_put_into(&command.tenant, &command.queue)?;
         let current = self.schedules.keys().filter(|(t, _)| *t == tenant).count() as u64;
         if let (None, Some(limit)) = (&present, self.tenants[&tenant].spec.schedules_max)
@@ -83,7 +91,7 @@ impl Model {
             });
         }
         let queue = QueueNo(self.queue_for(&command.queue));
-        let (planned, did) = match present {
+        let (mut planned, did) = match present {
             None => (self.created(command, tenant, queue), Written::Created),
             Some(former) => (self.replaced(command, former, queue), Written::Updated),
         };
@@ -95,6 +103,7 @@ impl Model {
         } else {
             self.event("schedule.create", &name);
         }
+        planned.status.basis = command.basis;
         let answer = planned.wrote(did);
         self.schedules.insert(name, planned);
         answer
@@ -181,7 +190,7 @@ impl Model {
     }
 
     /// What a plan brings next; a rule that counts from the end counts from now when nothing is open.
-    fn coming(&self, planned: &Planned, plan: &Plan) -> Option<Next> {
+    pub(super) fn coming(&self, planned: &Planned, plan: &Plan) -> Option<Next> {
         match plan.next {
             _ if planned.is_used_up() => None,
             None if planned.status.open.is_empty() => self.after_the_end(planned),

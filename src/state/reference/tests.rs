@@ -155,6 +155,8 @@ const REACHED: &[&str] = &[
     "AttemptsExhausted",
     "BackingOff",
     "Braked",
+    "CalendarInUse",
+    "CalendarNotFound",
     "CancelRequested",
     "Cancelled",
     "Completed",

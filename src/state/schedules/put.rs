@@ -1,6 +1,7 @@
 //! Creating and replacing a schedule: one entry that also re-plans.
 
-use super::{answer, arm, disarm, follow, leads_on, load, seen, store, target, upcoming};
+use super::{answer, disarm, follow, follow_anew, leads_on, load, seen, store, target};
+use crate::almanac;
 use crate::apply::{Apply, Verdict};
 use crate::checks;
 use crate::context::Context;
@@ -53,6 +54,7 @@ impl Apply for PutSchedule {
             .map(|(schedule, status)| seen(schedule, status));
         let kept = kept(self);
         let sound = leads_on(&self.plan, read)
+            && almanac::admits(&context.state.almanac, tenant, self, present.as_ref())
             && self.dropped.len() <= STEPS_MAX
             && (kept.is_empty() || may_still_create(present.as_ref(), &kept, self));
         if self.seen != read || !sound {
@@ -115,6 +117,7 @@ impl Apply for UpdateSchedule {
             expect: self.expect,
             dropped: Vec::new(),
             kept: None,
+            basis: status.basis,
         };
         put.apply(context)
     }
@@ -180,6 +183,8 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     };
     let mut status = ScheduleStatus::new(command.plan.cursor);
     status.offset = context.state.cluster.corrections.offset();
+    status.basis = command.basis;
+    almanac::count(context, tenant, &schedule.spec.rule, 1)?;
     follow(context, &schedule, &mut status, &command.plan);
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
@@ -213,6 +218,9 @@ fn replace(
         spec: command.spec.clone(),
     };
     keep_former(context, former)?;
+    status.basis = command.basis;
+    almanac::count(context, former.tenant, &former.spec.rule, -1)?;
+    almanac::count(context, former.tenant, &schedule.spec.rule, 1)?;
     for record in &command.dropped {
         skips::record(context, former, &mut status, record)?;
     }
@@ -225,17 +233,7 @@ fn replace(
         take_along(context, &schedule, &status)?;
     }
     disarm(context, former, &mut status);
-    status.cursor = command.plan.cursor;
-    let is_completed = matches!(status.state, ScheduleState::Completed { .. });
-    if is_completed && upcoming(context, &schedule, &status, &command.plan).is_none() {
-        // It stays completed since then; only how long it is kept may have changed.
-        arm(context, &schedule, &mut status);
-    } else {
-        if is_completed {
-            status.state = ScheduleState::Active;
-        }
-        follow(context, &schedule, &mut status, &command.plan);
-    }
+    follow_anew(context, &schedule, &mut status, &command.plan);
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
     if queue != former.queue {

@@ -1,6 +1,7 @@
 //! The end of a schedule, by a person or by its own `keep_for`.
 
 use super::{answer, disarm, load, target};
+use crate::almanac;
 use crate::apply::{Apply, Verdict};
 use crate::checks;
 use crate::context::Context;
@@ -84,6 +85,7 @@ fn erase(
 ) -> Result<(), Fault> {
     disarm(context, schedule, &mut status);
     let (tenant, id) = (schedule.tenant, &schedule.id);
+    almanac::count(context, tenant, &schedule.spec.rule, -1)?;
     alarm::remove(context, tenant, id, &mut status);
     context.delete(Family::Live, keys::schedule(tenant, id));
     context.delete(Family::Live, keys::status(tenant, id));

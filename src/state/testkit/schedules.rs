@@ -76,6 +76,7 @@ pub(crate) fn a_put(id: &str) -> PutSchedule {
         expect: Expect::Any,
         dropped: Vec::new(),
         kept: None,
+        basis: Default::default(),
     }
 }
 
@@ -107,6 +108,7 @@ impl World {
     pub(crate) fn seen(&self, id: &str) -> Seen {
         let (schedule, status) = self.schedule(id);
         Seen {
+            basis: status.basis,
             incarnation: schedule.incarnation,
             generation: schedule.generation,
             cursor: status.cursor,

@@ -3,6 +3,7 @@
 use super::Check;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_model::almanac::CalendarUse;
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::execution::Execution;
 use punctual_model::schedule::{
@@ -62,6 +63,15 @@ impl Check<'_> {
             .or_default()
             .schedules += 1;
         self.usage.entry(tenant).or_default().schedules += 1;
+        for calendar in &schedule.spec.rule.calendars {
+            *self
+                .calendar_use
+                .entry((tenant, calendar.clone()))
+                .or_default() += 1;
+            if self.resident.almanac.versions(tenant, calendar).is_empty() {
+                self.problem(name, format!("its calendar {calendar} does not exist"));
+            }
+        }
         match self.read::<ScheduleStatus>(Family::Live, &keys::status(tenant, id))? {
             None => self.problem(name, "it has no status"),
             Some(status) => {
@@ -75,6 +85,35 @@ impl Check<'_> {
                 if status.recent.len() > RECENT_MAX {
                     self.problem(name, "it keeps too many outcomes");
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each calendar counts the schedules that were found to name it.
+    pub(super) fn calendars(&mut self) -> Result<(), Fault> {
+        let resident = self.resident;
+        for row in resident
+            .almanac
+            .calendars
+            .values()
+            .flat_map(|own| own.values())
+        {
+            let name = || format!("calendar {}/{}", row.tenant.0, row.id);
+            let key = keys::calendar_use(row.tenant, row.id.as_str());
+            let kept = self
+                .read::<CalendarUse>(Family::Meta, &key)?
+                .unwrap_or_default()
+                .schedules;
+            let found = self
+                .calendar_use
+                .remove(&(row.tenant, row.id.to_string()))
+                .unwrap_or(0);
+            if kept != found {
+                self.problem(name, format!("kept {kept} schedules, found {found}"));
+            }
+            if !resident.tenants.contains_key(&row.tenant) {
+                self.problem(name, "its tenant does not exist");
             }
         }
         Ok(())

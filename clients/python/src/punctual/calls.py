@@ -204,6 +204,42 @@ class BrakeStatus(TypedDict):
 BufferDrop = Literal["newest", "oldest"]
 
 
+class Calendar(TypedDict):
+    """Local dates on which the schedules that name it do not fire. Dates override rules; including overrides excluding."""
+
+    calendar: NotRequired[str | None]
+    """Its name; in a request, that of the path."""
+    description: NotRequired[str | None]
+    """Free text for people."""
+    exclude_dates: NotRequired[list[str] | None]
+    """Single dates without occurrences, as `2026-12-24`."""
+    exclude_rules: NotRequired[list[str] | None]
+    """Days of every year: day, month and weekday as in cron (`25 DEC *`, `* * SAT,SUN`), or `easter+1`."""
+    generation: NotRequired[int | None]
+    """Counts the changes of its definition, from 1."""
+    include_dates: NotRequired[list[str] | None]
+    """Single dates that are not excluded, whatever the rest says."""
+    include_rules: NotRequired[list[str] | None]
+    """Exceptions from `exclude_rules`, written in the same way."""
+    revision: NotRequired[str | None]
+    """Its ETag; checked if a request has it."""
+    status: NotRequired[CalendarStatus | None]
+    """Set by the server; ignored in requests."""
+
+
+class CalendarStatus(TypedDict):
+    """Who uses a calendar, and whether they follow its latest change."""
+
+    moves: Moves | None
+    """In a dry run: what the change would move."""
+    replanning: bool
+    """Some of them may still show times of an earlier definition."""
+    schedules: int
+    """How many schedules name the calendar now."""
+    updated_at: Instant
+    """When this definition was written."""
+
+
 class Cancel(TypedDict):
     """Body of `:cancel`; may be left out."""
 
@@ -811,6 +847,36 @@ FinalReason = Literal[
 ]
 
 
+class Forecast(TypedDict):
+    """Answer of `/v1/forecast`: occurrences by minute."""
+
+    busiest: list[ForecastSchedule]
+    """The schedules with the most occurrences in these minutes; at most 100."""
+    examined: int
+    """How many of them were read."""
+    minutes: list[int]
+    """Occurrences that become due in each minute."""
+    sampled: bool
+    """`minutes` is an estimate from those, and `busiest` names only some."""
+    schedules: int
+    """How many schedules the tenants have."""
+    start: Instant
+    """Beginning of the first minute."""
+
+
+class ForecastSchedule(TypedDict):
+    """What one schedule adds to a forecast."""
+
+    occurrences: int
+    """How often it fires in these minutes."""
+    queue: str
+    """Queue of its executions."""
+    schedule_id: str
+    """Name of the schedule."""
+    tenant: str
+    """Tenant that owns the schedule."""
+
+
 class Generation(TypedDict):
     """One definition of a schedule, present or earlier."""
 
@@ -1086,6 +1152,28 @@ class MisfirePolicy(TypedDict):
     """Which occurrences of a gap run."""
     threshold: NotRequired[Span | None]
     """From 3s to 365d."""
+
+
+class Move(TypedDict):
+    """The first occurrence of a schedule that would differ."""
+
+    after: Instant | None
+    """Its nominal time with the change; `null`: there is none."""
+    before: Instant | None
+    """Its nominal time without the change; `null`: there is none."""
+    schedule_id: str
+    """Name of the schedule."""
+    tenant: str
+    """Tenant that owns the schedule."""
+
+
+class Moves(TypedDict):
+    """Schedules that a change would make fire at other times within a year."""
+
+    items: list[Move]
+    """By tenant, then by name."""
+    next_cursor: str | None
+    """Not all schedules were examined: repeat the dry run with this as `cursor`."""
 
 
 class NewToken(TypedDict):
@@ -1387,7 +1475,7 @@ class Preview(TypedDict):
     schedule_id: NotRequired[str | None]
     """Resolves `H` and jitter as for the schedule of this name."""
     tenant: NotRequired[str | None]
-    """Tenant that owns that schedule."""
+    """Tenant that owns that schedule, and the calendars of the rule."""
 
 
 class PreviewResult(TypedDict):
@@ -1419,7 +1507,7 @@ class PreviewedOccurrence(TypedDict):
     nominal_at: Instant
     """The instant that the calendar gives."""
     reason: str
-    """Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`."""
+    """Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`, `rolled`."""
 
 
 class Problem(TypedDict):
@@ -1455,6 +1543,15 @@ class Problem(TypedDict):
     """What the code means, in a few words."""
     type: str
     """A URI reference that names the code, below `/docs`."""
+
+
+class PutTzdata(TypedDict):
+    """Body of `PUT /v1/tzdata`: a release of the IANA time zone database."""
+
+    release: str
+    """Its name, such as `2026f`."""
+    zones: dict[str, str]
+    """TZif files in base64, by the names of their zones. A zone that is left out stays as it is."""
 
 
 class Queue(TypedDict):
@@ -1802,6 +1899,9 @@ class RevokeResult(TypedDict):
 # What a token is for. A token may have several.
 Role = Literal["viewer", "producer", "worker", "operator", "admin"]
 
+# Where an occurrence on an excluded date moves.
+Roll = Literal["next", "previous"]
+
 
 class RotateToken(TypedDict):
     """Body of `:rotate`: what becomes of the former secret."""
@@ -1843,6 +1943,8 @@ class Rule(TypedDict):
     """From 0s to 7d."""
     max_occurrences: NotRequired[int | None]
     """Most executions that the rule creates; then the schedule is completed."""
+    roll: NotRequired[Roll | None]
+    """Where an occurrence on an excluded date moves; `null`: it is skipped."""
     rrule: NotRequired[str | None]
     """RFC 5545 recurrence text, at most 8,000 bytes."""
     start_at: NotRequired[Instant | None]
@@ -2307,6 +2409,23 @@ class TriggerSchedule(TypedDict):
     """Why, in words for people; at most 1 KiB."""
 
 
+class Tzdata(TypedDict):
+    """The zone data that the cluster plans with."""
+
+    activated_at: Instant | None
+    """`null`: none was ever activated, so it is the release in the binary."""
+    bundled: str
+    """The release in the binary of the node that answers."""
+    moves: Moves | None
+    """In a dry run: what the change would move."""
+    release: str
+    """Name of the active release."""
+    replanning: bool
+    """Some schedules may still show times of the former release."""
+    zones: int
+    """How many time zones it has, aliases included."""
+
+
 class Unique(TypedDict):
     """A key that only one open execution of the tenant may hold."""
 
@@ -2438,6 +2557,13 @@ class BrakePage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
     items: list[Brake]
+    next_cursor: str | None
+
+
+class CalendarPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[Calendar]
     next_cursor: str | None
 
 
@@ -2716,6 +2842,30 @@ class Calls:
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def get_forecast(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        start: str | None = None,
+        minutes: int | None = None,
+        tenant: str | None = None,
+        queue: str | None = None,
+    ) -> Forecast:
+        """Occurrences by minute; estimated from a sample when there are many schedules."""
+        return self.call(
+            "GET",
+            "/v1/forecast",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "start": start,
+                "minutes": minutes,
+                "tenant": tenant,
+                "queue": queue,
+            },
         )
 
     def list_paused_kinds(
@@ -3181,6 +3331,94 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 
+    def list_calendars(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> CalendarPage:
+        """Lists calendars by name."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/calendars",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def delete_calendar(
+        self,
+        tenant: str,
+        calendar: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> None:
+        """Deletes a calendar that no schedule names."""
+        return self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    def get_calendar(
+        self,
+        tenant: str,
+        calendar: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Calendar:
+        """Reads a calendar."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_calendar(
+        self,
+        tenant: str,
+        calendar: str,
+        body: Calendar,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        cursor: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> Calendar:
+        """Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move."""
+        return self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "cursor": cursor},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    def list_calendar_generations(
+        self,
+        tenant: str,
+        calendar: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> CalendarPage:
+        """Its last ten definitions, newest first."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}/generations",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
     def list_dead_letters(
         self,
         tenant: str,
@@ -3536,6 +3774,7 @@ class Calls:
         cursor: str | None = None,
         view: Literal["basic", "full"] | None = None,
         state: str | None = None,
+        calendar: str | None = None,
         prefix: str | None = None,
         queue: str | None = None,
         kind: str | None = None,
@@ -3553,6 +3792,7 @@ class Calls:
                 "cursor": cursor,
                 "view": view,
                 "state": state,
+                "calendar": calendar,
                 "prefix": prefix,
                 "queue": queue,
                 "kind": kind,
@@ -3935,6 +4175,33 @@ class Calls:
     ) -> Token:
         """The token that the caller sent."""
         return self.call("GET", "/v1/tokens:self", query={"consistency": consistency, "min_index": min_index})
+
+    def get_tzdata(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Tzdata:
+        """Says which zone data is active."""
+        return self.call("GET", "/v1/tzdata", query={"consistency": consistency, "min_index": min_index})
+
+    def put_tzdata(
+        self,
+        body: PutTzdata,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        cursor: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Tzdata:
+        """Activates zone data on all nodes; schedules are replanned. A dry run lists what would move."""
+        return self.call(
+            "PUT",
+            "/v1/tzdata",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "cursor": cursor},
+            headers={"Idempotency-Key": idempotency_key},
+        )
 
     def list_upcoming(
         self,

@@ -226,6 +226,7 @@ impl Client {
             expect: Expect::Any,
             dropped: Vec::new(),
             kept: None,
+            basis: Default::default(),
         };
         self.schedule(&leader, ScheduleCommand::Put(Box::new(put)))
             .await

@@ -137,9 +137,9 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     wanted.range = Some(range);
     let rule = {
         let reader = api.state(&call);
-        let (row, _) = schedule_rows(&reader, &tenant, &id)?;
+        let (row, status) = schedule_rows(&reader, &tenant, &id)?;
         wanted.selection.queue = reader.queue_name(row.queue).map(ToString::to_string);
-        api.compiled(&tenant, &row)?
+        api.compiled(&reader, &tenant, (&row, &status))?
     };
     let most = &limits::BACKFILL_TIMES;
     let found = api.long_read(move |_| Ok(count_times(&rule, range, most.max)));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::Api;
+use crate::access::Right;
 use crate::actions::schedules::upcoming;
 use crate::call::Call;
 use crate::convert::lease::queue_name_of;
@@ -54,6 +55,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let listing = Listing::of(&api.replica);
         let queue = query.filter("queue").map(str::to_owned);
         let kind = query.filter("kind").map(str::to_owned);
+        let calendar = query.filter("calendar");
         let numbers = api.replica.resident().queue_numbers.clone();
         let queue = queue.map(|name| numbers.get(name.as_str()).copied());
         let keep = |row: &Schedule, status: &ScheduleStatus| {
@@ -69,6 +71,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 })
                 && queue.is_none_or(|no| no == Some(row.queue))
                 && reached.as_ref().is_none_or(|q| q.contains(&row.queue))
+                && calendar.is_none_or(|name| row.spec.rule.calendars.iter().any(|c| c == name))
                 && kind.as_deref().is_none_or(|k| k == template.kind.as_str())
                 && label
                     .as_ref()
@@ -158,12 +161,18 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let count = count.unwrap_or(u64::from(defaults::OCCURRENCES));
     let count = width::to_usize(count);
     let tenant = call.tenant()?;
-    let (row, status, now) = {
+    let (compiled, zones, row, status, now) = {
         let reader = api.replica.read();
         let (row, status) = schedule_rows(&reader, &tenant, &call.schedule()?)?;
-        (row, status, reader.now())
+        let compiled = api.compiled(&reader, &tenant, (&row, &status))?;
+        (
+            compiled,
+            api.compiler.zones(&reader.almanac),
+            row,
+            status,
+            reader.now(),
+        )
     };
-    let compiled = api.compiled(&tenant, &row)?;
     // A paused schedule shows what it would do if it were resumed now.
     let now = now.max(api.leader.now()).shown();
     let next = match status.state {
@@ -195,7 +204,7 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .collect(),
         exhausted,
         warnings: warnings(&compiled, now),
-        tzdata: api.zones.release().to_owned(),
+        tzdata: zones.release().to_owned(),
     };
     Reply::json(200, &answer)
 }
@@ -205,7 +214,8 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     let (name, id) = (call.tenant()?, call.schedule()?);
     let page = api.long_read(move |api| {
         let (row, status) = schedule_rows(&api.replica.read(), &name, &id)?;
-        let lapsed = api.lapsed(&name, (&row, &status), api.leader.now());
+        let now = api.leader.now();
+        let lapsed = api.lapsed(&api.replica.resident(), &name, (&row, &status), now);
         let tenant = row.tenant;
         let listing = Listing::of(&api.replica);
         let position = query.position.as_deref().and_then(|p| p.split_first());
@@ -295,13 +305,32 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     let name = body.schedule_id.as_deref();
     let name = name.and_then(|text| schedule_name(&mut issues, &root.key("schedule_id"), text));
-    if body.tenant.is_some() && body.schedule_id.is_none() {
-        issues.add(&root.key("tenant"), "invalid", "belongs to schedule_id");
+    let has_calendars = body
+        .rule
+        .calendars
+        .as_ref()
+        .is_some_and(|names| !names.is_empty());
+    if has_calendars {
+        // One of them may have been written a moment ago, through another node.
+        api.consensus.read_barrier().await?;
+    } else if body.tenant.is_some() && body.schedule_id.is_none() {
+        issues.add(
+            &root.key("tenant"),
+            "invalid",
+            "belongs to schedule_id or rule.calendars",
+        );
     }
+    let reached = owner
+        .as_ref()
+        .filter(|id| call.rights.may(Right::Read) && call.rights.reaches_tenant(id.as_str()));
+    let no = reached.and_then(|id| tenant_no(&api.replica.resident(), id).ok());
+    let almanac = Arc::clone(&api.replica.resident().almanac);
+    let zones = api.compiler.zones(&almanac);
     let identity = owner.zip(name).map(|(owner, id)| identity(&owner, &id));
     let now = api.runtime.clock().wall();
     let context = RuleContext {
-        zones: &api.zones,
+        zones: &zones,
+        calendars: &|name| api.compiler.calendar(&almanac, no?, name),
         now,
         previous: None,
         identity: identity.as_deref().unwrap_or("default/preview"),
@@ -310,7 +339,7 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (_, compiled) = issues.finish_with(found)?;
     let after = body.after.map_or(now, |i| i.0);
     let count = width::to_usize(count.into());
-    let release = api.zones.release().to_owned();
+    let release = zones.release().to_owned();
     // A thousand occurrences of an awkward rule take milliseconds.
     let shown = api
         .long_read(move |_| {

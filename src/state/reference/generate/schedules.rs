@@ -2,13 +2,14 @@
 
 use super::{Dice, expect, kind, queue, tenant};
 use crate::reference::{Model, Planned};
-use punctual_base::ids::{ExecutionId, ScheduleId, TenantId, TenantNo};
-use punctual_base::rule::{RuleSpec, When};
+use punctual_base::ids::{CalendarId, ExecutionId, Revision, ScheduleId, TenantId, TenantNo};
+use punctual_base::rule::{CalendarSpec, RuleSpec, When, ZoneRelease, ZoneTable};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::operations::BackfillOccurrence;
 use punctual_model::command::schedules::{
-    DeleteSchedule, FireOccurrences, PauseSchedule, Plan, PutSchedule, RemoveSchedule,
-    ResumeSchedule, ScheduleCommand, Seen, Step, TriggerSchedule,
+    DeleteSchedule, FireOccurrences, PauseSchedule, Plan, PutCalendar, PutSchedule, PutZones,
+    RemoveSchedule, Replan, ReplanSchedules, ResumeSchedule, ScheduleCommand, Seen, Step,
+    TriggerSchedule,
 };
 use punctual_model::execution::Cause;
 use punctual_model::policy::{MisfirePolicy, Overlap, OverlapPolicy, PastPolicy};
@@ -51,7 +52,9 @@ fn known_target<'m>(model: &'m Model, dice: &mut Dice) -> Target<'m> {
 }
 
 pub(super) fn command(model: &Model, dice: &mut Dice) -> ScheduleCommand {
-    match dice.below(20) {
+    match dice.below(24) {
+        20 | 21 => almanac(model, dice),
+        22 | 23 => replan(model, dice),
         0..=5 => put(model, dice),
         6 => {
             let target = known_target(model, dice);
@@ -104,6 +107,7 @@ fn seen(known: Option<&Planned>, dice: &mut Dice) -> Option<Seen> {
         0 => seen = None,
         1 => {
             seen = Some(Seen {
+                basis: Default::default(),
                 incarnation: 1,
                 generation: 1,
                 cursor: Timestamp::EPOCH,
@@ -195,6 +199,18 @@ fn put(model: &Model, dice: &mut Dice) -> ScheduleCommand {
         wanted.description.truncate(12);
     }
     wanted.template.kind = kind(dice);
+    if dice.once_in(2) {
+        let own = model
+            .calendars
+            .keys()
+            .filter(|(tenant, _)| *tenant == target.number);
+        wanted.rule.calendars = own.map(|(_, name)| name.clone()).collect();
+        wanted.rule.time_zone = dice.maybe(|_| "UTC".to_owned());
+    }
+    let basis = match target.known {
+        Some(known) if dice.once_in(5) => known.status.basis,
+        _ => model.basis(target.number, &wanted.rule).unwrap_or_default(),
+    };
     let from = target
         .known
         .map_or(model.now, |p| p.status.cursor.max(model.now));
@@ -218,6 +234,7 @@ fn put(model: &Model, dice: &mut Dice) -> ScheduleCommand {
         spec: wanted,
         dropped,
         kept,
+        basis,
     }))
 }
 
@@ -274,6 +291,7 @@ fn fire(model: &Model, dice: &mut Dice) -> ScheduleCommand {
         tenant: TenantNo(target.number),
         id: target.id,
         seen: seen(target.known, dice).unwrap_or(Seen {
+            basis: Default::default(),
             incarnation: 0,
             generation: 0,
             cursor,
@@ -304,6 +322,7 @@ fn resume(model: &Model, dice: &mut Dice) -> ScheduleCommand {
     ScheduleCommand::Resume(ResumeSchedule {
         expect: expect(target.known.map(|p| p.row.revision), dice),
         seen: seen(target.known, dice).unwrap_or(Seen {
+            basis: Default::default(),
             incarnation: 0,
             generation: 0,
             cursor,
@@ -323,5 +342,58 @@ fn trigger(model: &Model, dice: &mut Dice) -> ScheduleCommand {
         payload: dice.maybe(|_| b"{}".to_vec()),
         overlap: dice.maybe(overlap),
         traceparent: dice.maybe(|_| "00-trace".to_owned()),
+    })
+}
+
+fn almanac(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+    if dice.once_in(4) {
+        let active = model.zones.active.as_ref().filter(|_| !dice.once_in(5));
+        let table = ZoneTable {
+            first: -3_600,
+            changes: vec![(86_400, 0)],
+            tail: "UTC0".into(),
+        };
+        let release = ZoneRelease {
+            name: dice.word(&["2027a", "2027b"]).into(),
+            zones: vec![(table, vec!["UTC".into()])],
+        };
+        return ScheduleCommand::PutZones(PutZones {
+            release: release.into(),
+            seen: active.map(|v| v.revision).unwrap_or_default(),
+        });
+    }
+    let spec = CalendarSpec {
+        exclude_rules: vec![dice.word(&["easter", "1 1 *", "* * SUN"]).into()],
+        ..CalendarSpec::default()
+    };
+    ScheduleCommand::PutCalendar(PutCalendar {
+        tenant: tenant(dice),
+        id: CalendarId::new(dice.word(&["c1", "c1", "c2"])).expect("a name"),
+        spec: (!dice.once_in(4)).then(|| spec.into()),
+        expect: expect(None, dice),
+    })
+}
+
+fn replan(model: &Model, dice: &mut Dice) -> ScheduleCommand {
+    let item = |_| {
+        let known = known_target(model, dice).known?;
+        let (steps, end) = steps(known.status.cursor, dice);
+        Some(Replan {
+            tenant: known.row.tenant,
+            id: known.row.id.clone(),
+            seen: seen(Some(known), dice)?,
+            revision: if dice.once_in(9) {
+                Revision::default()
+            } else {
+                known.row.revision
+            },
+            basis: model.basis(known.row.tenant.0, &known.row.spec.rule)?,
+            steps,
+            plan: (!dice.once_in(4)).then(|| plan(end, dice)),
+        })
+    };
+    ScheduleCommand::Replan(ReplanSchedules {
+        items: (0..2).filter_map(item).collect(),
+        through: dice.maybe(|_| model.cluster.replan_to).unwrap_or_default(),
     })
 }

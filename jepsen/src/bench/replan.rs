@@ -1,0 +1,110 @@
+//! A holiday, then zone data, that move every one of many schedules beside steady work.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::bench::load::{rfc3339, wall_ms};
+use crate::bench::report::millis;
+use crate::bench::workloads::{put_schedules, steady};
+use crate::cluster::Cluster;
+use crate::http::Api;
+use crate::wait;
+
+const CALENDAR: &str = "/v1/tenants/default/calendars/bank";
+/// A TZif file of a zone without an offset.
+const UTC: &str = "VFppZjIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAQAAAAQAAAAAAABVVEMAVFppZjIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAQAAAAQAAAAAAABVVEMAClVUQzAK";
+const DAY_MS: u64 = 86_400_000;
+/// How long [`steady`] waits before its first execution.
+const LEAD: Duration = Duration::from_secs(5);
+
+/// Times the dry run and the replanning of both changes, and a forecast.
+///
+/// # Errors
+/// The first failed call; a schedule that was not listed or did not move; replanning that takes over a minute.
+pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
+    let api = cluster.api()?.with_patience(wait::WIDE);
+    let now = wall_ms();
+    let [holiday, day] = [3, 4].map(|days| {
+        rfc3339(now + days * DAY_MS)
+            .chars()
+            .take(10)
+            .collect::<String>()
+    });
+    api.put(CALENDAR, &json!({})).await?.success()?;
+    let rule = json!({"cron": "0 12 * * *", "time_zone": "Asia/Tokyo", "calendars": ["bank"], "start_at": format!("{holiday}T00:00:00Z")});
+    put_schedules(&api, "moved", count, move |_| rule.clone()).await?;
+    let seconds = (count / 10_000).max(2);
+    let mut figures =
+        json!({"lateness_quiet_ms": steady(cluster, 200, seconds).await?.1["lateness_ms"]});
+    for (name, path, body, hour) in [
+        (
+            "holiday",
+            CALENDAR,
+            json!({"exclude_dates": [holiday]}),
+            "03",
+        ),
+        (
+            "tzdata",
+            "/v1/tzdata",
+            json!({"release": "bench", "zones": {"Asia/Tokyo": UTC}}),
+            "12",
+        ),
+    ] {
+        let began = Instant::now();
+        let listed = listed(&api, path, &body).await?;
+        let dry_run_ms = millis(began.elapsed());
+        let (beside, replan_ms) =
+            tokio::try_join!(steady(cluster, 200, seconds), change(&api, path, &body))?;
+        // Both changes move to later times, so the earliest schedule speaks for all.
+        let first = api.get("/v1/upcoming?count=1").await?.success()?;
+        if listed != count
+            || first["occurrences"][0]["next"]["nominal_at"] != format!("{day}T{hour}:00:00.000Z")
+        {
+            return Err(format!(
+                "{name}: {listed} of {count} were listed, and next comes {first}"
+            ));
+        }
+        figures[name] = json!({"dry_run_ms": dry_run_ms, "replan_ms": replan_ms, "lateness_beside_ms": beside.1["lateness_ms"]});
+    }
+    let began = Instant::now();
+    api.get(&format!("/v1/forecast?start={day}T00:00:00Z"))
+        .await?
+        .success()?;
+    figures["forecast_ms"] = json!(millis(began.elapsed()));
+    Ok((format!("{count} schedules replanned"), figures))
+}
+
+/// A calendar has under `status` what zone data has at the top.
+fn status(answer: &Value) -> &Value {
+    answer.get("status").unwrap_or(answer)
+}
+
+async fn listed(api: &Api, path: &str, body: &Value) -> Result<usize, String> {
+    let (mut count, mut rest) = (0, Some(String::new()));
+    while let Some(cursor) = rest {
+        let answer = api
+            .put(&format!("{path}?dry_run=true{cursor}"), body)
+            .await?
+            .success()?;
+        let moves = &status(&answer)["moves"];
+        count += moves["items"].as_array().map_or(0, Vec::len);
+        rest = moves["next_cursor"]
+            .as_str()
+            .map(|next| format!("&cursor={next}"));
+    }
+    Ok(count)
+}
+
+async fn change(api: &Api, path: &str, body: &Value) -> Result<u64, String> {
+    sleep(LEAD).await;
+    let began = Instant::now();
+    api.put(path, body).await?.success()?;
+    wait::until("the end of replanning", Duration::from_secs(60), || async {
+        sleep(Duration::from_millis(200)).await;
+        (status(&api.get(path).await.ok()?.body)["replanning"] == false).then_some(())
+    })
+    .await?;
+    Ok(millis(began.elapsed()))
+}

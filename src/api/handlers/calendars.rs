@@ -1,0 +1,245 @@
+//! Calls about named calendars.
+
+use std::sync::Arc;
+
+use super::{deleted_reply, moves, page_of, precondition, written_reply};
+use crate::Api;
+use crate::actions::Done;
+use crate::call::{Call, no_name};
+use crate::convert::rule::dates;
+use crate::convert::same_as_path;
+use crate::cursor::ListQuery;
+use crate::issues::{At, Issues};
+use crate::problem::{Code, Error};
+use crate::reads::tenant_no;
+use crate::reply::Reply;
+use crate::routes::{Route, handler};
+use punctual_base::ids::{CalendarId, Revision, TenantNo};
+use punctual_base::rule::CalendarSpec;
+use punctual_base::time::date::CivilDate;
+use punctual_calendar::CalendarDays;
+use punctual_model::almanac::CalendarVersion;
+use punctual_model::command::Expect;
+use punctual_model::command::outcome::Refusal;
+use punctual_model::command::schedules::PutCalendar;
+use punctual_state::reader::Reader;
+use punctual_wire::{self as wire, limits};
+
+const ALL: &str = "/v1/tenants/{tenant}/calendars";
+const ITEM: &str = "/v1/tenants/{tenant}/calendars/{calendar}";
+const GENERATIONS: &str = "/v1/tenants/{tenant}/calendars/{calendar}/generations";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        Route::new("PUT", ITEM, "putCalendar", handler!(put))
+            .says("calendars", "Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move.")
+            .writes().conditional().param("cursor", "string", moves::CURSOR)
+            .takes::<wire::Calendar>()
+            .gives::<wire::Calendar>(201, "Created.")
+            .gives::<wire::Calendar>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .refuses(&[Code::TenantNotFound, Code::RevisionMismatch, Code::QuotaReached, Code::InvalidCursor]),
+        Route::new("GET", ITEM, "getCalendar", handler!(get))
+            .says("calendars", "Reads a calendar.").reads()
+            .gives::<wire::Calendar>(200, "The calendar.")
+            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound]),
+        Route::new("GET", ALL, "listCalendars", handler!(list))
+            .says("calendars", "Lists calendars by name.").reads().lists()
+            .gives_page::<wire::Calendar>("A page.")
+            .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
+        Route::new("GET", GENERATIONS, "listCalendarGenerations", handler!(generations))
+            .says("calendars", "Its last ten definitions, newest first.").reads().lists()
+            .gives_page::<wire::Calendar>("A page.")
+            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
+        Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete))
+            .says("calendars", "Deletes a calendar that no schedule names.").writes().conditional()
+            .gives_bare(204, "Deleted.", "")
+            .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::CalendarInUse, Code::RevisionMismatch]),
+    ]
+}
+
+fn name(call: &Call) -> Result<CalendarId, Error> {
+    CalendarId::new(call.part("calendar"))
+        .map_err(|e| no_name("calendar", Code::InvalidParameter, &e))
+}
+
+fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
+    let (mut issues, root) = (Issues::default(), At::Root);
+    same_as_path(
+        &mut issues,
+        &root.key("calendar"),
+        body.calendar.as_deref(),
+        id.as_str(),
+    );
+    let mut dates = |field, texts| {
+        dates(
+            &mut issues,
+            &root.key(field),
+            texts,
+            &limits::CALENDAR_DATES,
+        )
+    };
+    let spec = CalendarSpec {
+        description: body.description.unwrap_or_default(),
+        exclude_rules: body.exclude_rules.unwrap_or_default(),
+        include_rules: body.include_rules.unwrap_or_default(),
+        exclude_dates: dates("exclude_dates", body.exclude_dates),
+        include_dates: dates("include_dates", body.include_dates),
+    };
+    issues.length(
+        &root.key("description"),
+        spec.description.len(),
+        &limits::DESCRIPTION_BYTES,
+    );
+    for (field, rules) in [
+        ("exclude_rules", &spec.exclude_rules),
+        ("include_rules", &spec.include_rules),
+    ] {
+        let at = root.key(field);
+        issues.length(&at, rules.len(), &limits::CALENDAR_RULES);
+        for (i, rule) in rules.iter().enumerate() {
+            issues.length(&at.index(i), rule.len(), &limits::CALENDAR_RULE_BYTES);
+        }
+    }
+    if issues.is_empty()
+        && let Err(error) = CalendarDays::new(&spec)
+    {
+        issues.add_at(error.pointer, error.code, error.detail);
+    }
+    issues.finish_with(Some(spec))
+}
+
+/// A definition with what has to be read for it; written out after the memory is let go.
+struct Found {
+    id: CalendarId,
+    version: CalendarVersion,
+    status: wire::CalendarStatus,
+}
+
+impl Found {
+    /// The definitions of a calendar, newest first.
+    fn all(reader: &Reader<'_>, tenant: TenantNo, id: &CalendarId) -> Result<Vec<Self>, Error> {
+        let (schedules, cluster) = (reader.calendar_use(tenant, id.as_str())?, &reader.cluster);
+        let one = |version: &CalendarVersion| {
+            let is_pending =
+                cluster.replanned < version.revision && version.revision <= cluster.replan_to;
+            let status = wire::CalendarStatus {
+                updated_at: version.since.into(),
+                schedules,
+                replanning: is_pending && schedules > 0,
+                moves: None,
+            };
+            Self {
+                id: id.clone(),
+                version: version.clone(),
+                status,
+            }
+        };
+        match reader.almanac.versions(tenant, id.as_str()) {
+            [] => Err(Refusal::CalendarNotFound.into()),
+            versions => Ok(versions.iter().map(one).collect()),
+        }
+    }
+
+    fn named(api: &Api, call: &Call) -> Result<Vec<Self>, Error> {
+        let reader = api.state(call);
+        Self::all(&reader, tenant_no(&reader, &call.tenant()?)?, &name(call)?)
+    }
+
+    fn shown(self, call: &Call) -> wire::Calendar {
+        let spec = &self.version.spec;
+        let texts = |dates: &[CivilDate]| Some(dates.iter().map(ToString::to_string).collect());
+        wire::Calendar {
+            calendar: Some(self.id.to_string()),
+            description: Some(spec.description.clone()),
+            exclude_rules: Some(spec.exclude_rules.clone()),
+            include_rules: Some(spec.include_rules.clone()),
+            exclude_dates: texts(&spec.exclude_dates),
+            include_dates: texts(&spec.include_dates),
+            generation: Some(self.version.generation),
+            revision: call.told(self.version.revision),
+            status: Some(self.status),
+        }
+    }
+}
+
+fn latest(
+    api: &Api,
+    call: &Call,
+    moves: Option<wire::Moves>,
+) -> Result<(wire::Calendar, Revision), Error> {
+    let mut found = Found::named(api, call)?
+        .into_iter()
+        .next()
+        .ok_or(Refusal::CalendarNotFound)?;
+    found.status.moves = moves;
+    let revision = found.version.revision;
+    Ok((found.shown(call), revision))
+}
+
+async fn write(
+    api: &Arc<Api>,
+    call: &Call,
+    spec: Option<CalendarSpec>,
+    expect: Expect,
+) -> Result<Done, Error> {
+    let command = PutCalendar {
+        tenant: call.tenant()?,
+        id: name(call)?,
+        spec: spec.map(Arc::new),
+        expect,
+    };
+    let purpose = api.purpose(call, None)?;
+    let done = api.carry_or_refuse(call, &purpose, command.into()).await;
+    done.map_err(|error| precondition(call, error))
+}
+
+async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (body, query): (wire::Calendar, _) = (call.body()?, moves::query(&call)?);
+    let (id, expect) = (name(&call)?, call.expect(body.revision.as_deref())?);
+    let spec = api.long_read(move |_| spec(body, &id)).await?;
+    let done = write(&api, &call, Some(spec), expect).await?;
+    let moves = moves::of_dry_run(&api, &call, query, Some(call.tenant()?)).await?;
+    written_reply(&done, &latest(&api, &call, moves)?)
+}
+
+async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Ok(deleted_reply(
+        &write(&api, &call, None, call.expect(None)?).await?,
+    ))
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (shown, revision) = latest(&api, &call, None)?;
+    Ok(Reply::json(200, &shown)?.etag(revision))
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let reader = api.state(&call);
+    let mut all = Vec::new();
+    for row in reader
+        .almanac
+        .of_tenant(tenant_no(&reader, &call.tenant()?)?)
+    {
+        all.extend(Found::all(&reader, row.tenant, &row.id)?.into_iter().next());
+    }
+    drop(reader);
+    page_of(
+        &query,
+        all.into_iter()
+            .map(|found| (found.id.to_string(), found.shown(&call))),
+    )
+}
+
+async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let newest_first = |found: Found| {
+        (
+            (u64::MAX - found.version.generation).to_string(),
+            found.shown(&call),
+        )
+    };
+    page_of(
+        &ListQuery::of(&call)?,
+        Found::named(&api, &call)?.into_iter().map(newest_first),
+    )
+}

@@ -1,0 +1,150 @@
+//! The forecast.
+
+use serde_json::{Value, json};
+
+use super::access::{ask, created, guarded};
+use super::calendars::{SCHEDULES, good, put};
+use crate::testing::{Node, START, each};
+use punctual_base::time::{Millis, Timestamp};
+
+#[tokio::test(start_paused = true)]
+async fn it_counts_what_then_becomes_due() {
+    let node = Node::leading();
+    for (name, rule) in [
+        ("dense", json!({"every": "25s", "jitter": "25s"})),
+        ("spread", json!({"cron": "*/4 * * * *", "jitter": "4m"})),
+        (
+            "bounded",
+            json!({"cron": "* * * * *", "max_occurrences": 7}),
+        ),
+        ("after", json!({"after_end": "6m"})),
+        (
+            "holiday",
+            json!({"every": "1m", "exclude_dates": ["2026-03-01"]}),
+        ),
+        ("paused", json!({"every": "1m"})),
+        ("later", json!({"every": "1m"})),
+    ] {
+        put(&node, name, rule).await;
+    }
+    good(&node, "POST", &format!("{SCHEDULES}/paused:pause"), "").await;
+    good(
+        &node,
+        "POST",
+        &format!("{SCHEDULES}/later:pause"),
+        r#"{"until": "2026-03-01T08:10:00Z"}"#,
+    )
+    .await;
+    let told = good(
+        &node,
+        "GET",
+        "/v1/forecast?start=2026-03-01T08:05:30Z&minutes=10",
+        "",
+    )
+    .await;
+    for _ in 0..32 {
+        node.wait(Millis::secs(30));
+        node.api
+            .leader
+            .caught_up(node.api.leader.now())
+            .await
+            .unwrap();
+    }
+    let mut minutes = [0; 17];
+    for due in each(
+        &node.pages("/v1/tenants/default/executions", 100).await,
+        "due_at",
+    ) {
+        minutes[Timestamp::parse_rfc3339(due).unwrap().since(START).0 as usize / 60_000] += 1;
+    }
+    assert_eq!(
+        (&told["minutes"], &told["sampled"]),
+        (&json!(minutes[5..15]), &json!(false))
+    );
+    assert_eq!(
+        each(told["busiest"].as_array().unwrap(), "schedule_id")[..2],
+        ["dense", "later"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_many_schedules_it_takes_a_fair_sample_and_says_so() {
+    let node = Node::leading();
+    for batch in 0..12 {
+        let item = |n| json!({"schedule_id": format!("s{batch:02}-{n}"), "rule": {"cron": format!("{batch} 9 * * *")}});
+        let body = json!({"items": (0..1_000).map(item).collect::<Vec<_>>()});
+        good(
+            &node,
+            "POST",
+            &format!("{SCHEDULES}:batch"),
+            &body.to_string(),
+        )
+        .await;
+    }
+    let told = good(
+        &node,
+        "GET",
+        "/v1/forecast?start=2026-03-01T09:00:00Z&minutes=12",
+        "",
+    )
+    .await;
+    assert!(told["sampled"] == true && told["examined"].as_u64() < Some(10_500));
+    let is_near = |count: &Value| count.as_u64().unwrap().abs_diff(1_000) < 60;
+    assert!(
+        told["minutes"].as_array().unwrap().iter().all(is_near),
+        "{}",
+        told["minutes"]
+    );
+}
+
+#[tokio::test]
+async fn a_token_sees_neither_the_load_nor_the_calendars_of_others() {
+    let (node, root) = guarded().await;
+    let token = r#"{"token": "t", "roles": ["viewer"], "tenants": ["a-1"], "queues": ["a-*"]}"#;
+    let token = created(&node, &root, token).await;
+    for (tenant, queue, status) in [
+        ("a-1", "a-q", 200),
+        ("a-1", "b-q", 200),
+        ("b-1", "a-q", 422),
+    ] {
+        ask(
+            &node,
+            &root,
+            "PUT",
+            &format!("/v1/tenants/{tenant}/calendars/c"),
+            "{}",
+        )
+        .await;
+        let rule = json!({"every": "1m", "calendars": ["c"]});
+        let (path, body) = (
+            format!("/v1/tenants/{tenant}/schedules/{queue}"),
+            json!({"queue": queue, "rule": rule}),
+        );
+        ask(&node, &root, "PUT", &path, &body.to_string())
+            .await
+            .must(201);
+        let body = json!({"tenant": tenant, "rule": rule}).to_string();
+        ask(&node, &token, "POST", "/v1/schedules:preview", &body)
+            .await
+            .must(status);
+    }
+    for (who, filter, count) in [
+        (&root, "", 3),
+        (&root, "&queue=a-q", 2),
+        (&root, "&tenant=b-1", 1),
+        (&token, "", 1),
+    ] {
+        let told = ask(
+            &node,
+            who,
+            "GET",
+            &format!("/v1/forecast?minutes=2{filter}"),
+            "",
+        )
+        .await;
+        assert_eq!(told.body["minutes"], json!([0, count]), "{filter}");
+    }
+    ask(&node, &token, "GET", "/v1/forecast?tenant=b-1", "")
+        .await
+        .must(404);
+}

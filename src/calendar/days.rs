@@ -1,0 +1,194 @@
+//! Excluded local dates: those of named calendars, and a rule's own.
+//!
+//! Purpose: expand a calendar once, to a bit a day from 1970 to 2199, so that any number of rules can share it.
+//! Callers: `compiled`, and whatever searches for days; the API checks a calendar by expanding it.
+//! Invariant: in a mask of a month, its first day is bit 1.
+
+use std::sync::Arc;
+
+use super::civil::{FIRST_YEAR, LAST_YEAR, day_of_date};
+use super::cron::labels::Labels;
+use super::cron::parse;
+use super::error::{Code, RuleError};
+use super::stable_hash::Seed;
+use punctual_base::rule::{CalendarSpec, DayMatch, Dialect};
+use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil, days_in_month};
+
+/// Days before and after Easter that are in its year, however early or late it is.
+const AROUND_EASTER: std::ops::RangeInclusive<i64> = -80..=250;
+
+/// The days that a named calendar excludes.
+#[derive(Debug, PartialEq, Eq)]
+pub struct CalendarDays {
+    /// A mask for each month.
+    months: Box<[u64]>,
+}
+
+impl CalendarDays {
+    /// Expands a calendar.
+    ///
+    /// # Errors
+    /// The first rule that cannot be read or names no day; a calendar that leaves no day.
+    pub fn new(spec: &CalendarSpec) -> Result<Self, RuleError> {
+        let excluding = YearlyRule::all(&spec.exclude_rules, "exclude_rules")?;
+        let including = YearlyRule::all(&spec.include_rules, "include_rules")?;
+        let any = |rules: &[YearlyRule], at| rules.iter().fold(0, |days, r| days | r.days_of(at));
+        let mut months: Box<[u64]> = all_months()
+            .map(|at| any(&excluding, at) & !any(&including, at))
+            .collect();
+        for (dates, bit) in [(&spec.exclude_dates, 1), (&spec.include_dates, 0)] {
+            for date in dates {
+                if let Some(days) = months.get_mut(place(date.year.into(), date.month)) {
+                    *days = (*days & !(1 << date.day)) | (bit << date.day);
+                }
+            }
+        }
+        let lengths = all_months().map(|(year, month)| u32::from(days_in_month(year, month)));
+        if lengths.eq(months.iter().map(|days| days.count_ones())) {
+            let why = "every day is excluded: add include_dates or include_rules";
+            return Err(RuleError::new(
+                "/exclude_rules",
+                Code::NoFutureOccurrence,
+                why,
+            ));
+        }
+        Ok(Self { months })
+    }
+}
+
+fn all_months() -> impl Iterator<Item = (i64, u8)> {
+    (FIRST_YEAR..=LAST_YEAR).flat_map(|year| (1..=12).map(move |month| (year.into(), month)))
+}
+
+/// Where the mask of a month is; beyond the end for one that no rule can name.
+fn place(year: i64, month: u8) -> usize {
+    usize::try_from((year - i64::from(FIRST_YEAR)) * 12 + i64::from(month) - 1)
+        .unwrap_or(usize::MAX)
+}
+
+enum YearlyRule {
+    /// Day of the month, month and weekday of a cron expression; all three must match.
+    Fields(Labels),
+    /// So many days after Easter Sunday.
+    Easter(i64),
+}
+
+impl YearlyRule {
+    fn all(texts: &[String], field: &str) -> Result<Vec<Self>, RuleError> {
+        let one = |(i, text): (usize, &String)| {
+            Self::read(text).ok_or_else(|| {
+                let why = "names no day: write day, month and weekday as in cron (25 DEC *, * * SAT,SUN, * NOV THU#4), \
+                           or easter-80 to easter+250";
+                RuleError::new(format!("/{field}/{i}"), Code::CalendarSyntax, why)
+            })
+        };
+        texts.iter().enumerate().map(one).collect()
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        if let Some(rest) = text.trim().to_ascii_lowercase().strip_prefix("easter") {
+            let days = if rest.is_empty() {
+                0
+            } else {
+                rest.parse().ok()?
+            };
+            return AROUND_EASTER.contains(&days).then_some(Self::Easter(days));
+        }
+        // `H` draws from the name of a schedule, and a calendar has many.
+        let draws = text
+            .split([' ', '\t', ','])
+            .any(|item| item.starts_with(['H', 'h']));
+        if draws || text.split_whitespace().count() != 3 {
+            return None;
+        }
+        let expr = parse::parse(&format!("0 0 {text}"), Dialect::Unix, Seed::of("")).ok()?;
+        let labels = Labels::of(&expr, Some(DayMatch::And));
+        labels.next(0, &NONE).map(|_| Self::Fields(labels))
+    }
+
+    fn days_of(&self, (year, month): (i64, u8)) -> u64 {
+        match self {
+            Self::Fields(labels) => labels.days_of(year, month),
+            Self::Easter(after) => {
+                let (_, its_month, day) = civil_from_days(easter(year) + after);
+                u64::from(its_month == month) << day
+            }
+        }
+    }
+}
+
+/// Day count of Easter Sunday in the Gregorian calendar, by Gauss's formula in Lichtenberg's form.
+const fn easter(year: i64) -> i64 {
+    let (century, cycle) = (year / 100, year % 19);
+    let dropped_leap_days = (3 * century + 3) / 4;
+    let moon = (19 * cycle + 15 + dropped_leap_days - (8 * century + 13) / 25) % 30;
+    let full_moon = days_from_civil(year, 3, 21) + moon - (moon + cycle / 11) / 29;
+    full_moon + 7 - (full_moon + 4).rem_euclid(7)
+}
+
+/// The days on which a rule does not fire.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Exclusions {
+    /// Sorted day counts.
+    pub(crate) own: Vec<i64>,
+    pub(crate) named: Vec<(String, Arc<CalendarDays>)>,
+}
+
+pub(crate) static NONE: Exclusions = Exclusions {
+    own: Vec::new(),
+    named: Vec::new(),
+};
+
+impl Exclusions {
+    pub(crate) fn of_dates(dates: &[CivilDate]) -> Self {
+        let mut own: Vec<i64> = dates.iter().map(|date| day_of_date(*date)).collect();
+        own.sort_unstable();
+        own.dedup();
+        Self {
+            own,
+            named: Vec::new(),
+        }
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.own.is_empty() && self.named.is_empty()
+    }
+
+    pub(crate) fn has(&self, day: i64) -> bool {
+        if self.named.is_empty() {
+            return self.own.binary_search(&day).is_ok();
+        }
+        let (year, month, day) = civil_from_days(day);
+        (self.of_month(year, month) >> day) & 1 == 1
+    }
+
+    pub(crate) fn of_month(&self, year: i64, month: u8) -> u64 {
+        if self.is_empty() {
+            return 0;
+        }
+        let first = days_from_civil(year, month, 1);
+        let own = self
+            .own
+            .iter()
+            .skip(self.own.partition_point(|day| *day < first));
+        let own = own
+            .take_while(|day| **day < first + 31)
+            .map(|day| 1 << (day - first + 1));
+        let named = self
+            .named
+            .iter()
+            .filter_map(|(_, days)| days.months.get(place(year, month)).copied());
+        named.chain(own).fold(0, |all, days| all | days)
+    }
+
+    /// Those whose local date may lie between two instants in milliseconds, in order.
+    pub(crate) fn around(&self, from: i64, to: i64) -> impl Iterator<Item = i64> {
+        let end = if self.is_empty() {
+            0
+        } else {
+            days_from_civil(i64::from(LAST_YEAR) + 1, 1, 1)
+        };
+        let [from, to] = [from, to].map(|at| at.div_euclid(86_400_000));
+        ((from - 2).max(0)..(to + 3).min(end)).filter(|day| self.has(*day))
+    }
+}

@@ -1,0 +1,53 @@
+//! Where one rule fires differently under other calendars or zone data.
+//!
+//! Callers: the API's dry runs. Invariant: the work is bounded by the days asked about, not by the occurrences in them.
+
+use super::civil::{DAY, day_of};
+use super::compiled::{Compiled, wall_at};
+use super::roll::REACH;
+use punctual_base::time::{Millis, Timestamp};
+
+/// Occurrences compared on the way to a difference that is known to come.
+const STEPS_MAX: usize = 1_000;
+
+impl Compiled {
+    /// The first nominal times later than `after` in which the two differ, this one's and the other's, if a day up to
+    /// `until` is the cause. `None` inside: that one has no more.
+    #[must_use]
+    pub fn first_difference(
+        &self,
+        other: &Self,
+        after: Timestamp,
+        until: Timestamp,
+    ) -> Option<[Option<Timestamp>; 2]> {
+        if self == other || self.after_end().is_some() {
+            return None;
+        }
+        let walk = |from: Timestamp, steps| {
+            let mut at = from.max(after);
+            for _ in 0..steps {
+                let [own, theirs] =
+                    [self, other].map(|rule| rule.next(at).map(|fire| fire.nominal));
+                if own != theirs {
+                    return Some([own, theirs]);
+                }
+                at = own?;
+            }
+            None
+        };
+        let is_shifted =
+            |day: i64| self.zone.offset_at(day * DAY) != other.zone.offset_at(day * DAY);
+        let differs = |day: &i64| {
+            self.excluded.has(*day) != other.excluded.has(*day)
+                || is_shifted(*day)
+                || is_shifted(day + 1)
+        };
+        let [first, last] = [after, until].map(|at| day_of(wall_at(&self.zone, at.millis()).0));
+        (first..=last).filter(differs).find_map(|day| {
+            let from = self.midnight(day).min(other.midnight(day)).minus(Millis(1));
+            let found = walk(from, 2)?;
+            let back = if self.rolls() { REACH } else { Millis::days(1) };
+            walk(from.minus(back), STEPS_MAX).or(Some(found))
+        })
+    }
+}

@@ -1,0 +1,160 @@
+//! Moving the occurrences of an excluded date to the next or previous included day.
+//!
+//! Callers: `query`. Invariants:
+//! 1. An occurrence never rolls onto or across another day on which the rule names a time. So rolling keeps the order,
+//!    and no day gets the occurrences of two.
+//! 2. What does not roll is skipped, and `query` lists it as excluded.
+
+use std::iter::successors;
+
+use super::civil::{DAY, day_of};
+use super::compiled::Compiled;
+use super::days::NONE;
+use super::error::{Code, RuleError};
+use super::fires::FireReason;
+use super::query::{Fire, seconds};
+use punctual_base::limits::{ROLL_DAYS, ROLL_TIMES};
+use punctual_base::rule::Roll;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_base::width;
+
+/// No occurrence is further from the time that the rule names.
+pub(super) const REACH: Millis = Millis::days(ROLL_DAYS.max + 2);
+
+impl Compiled {
+    pub(super) fn rolls(&self) -> bool {
+        self.roll.is_some() && !self.excluded.is_empty()
+    }
+
+    pub(super) fn check_it_rolls(&self) -> Result<(), RuleError> {
+        if self.roll.is_none() {
+            return Ok(());
+        }
+        // The first day may be a part of one.
+        let is_dense = || {
+            self.days_after(Timestamp::MIN)
+                .take(2)
+                .any(|day| self.named_on(day).is_empty())
+        };
+        if self.after_end().is_none() && !is_dense() {
+            return Ok(());
+        }
+        let why = format!(
+            "needs a rule with times of its own, at most {} a day: remove roll",
+            ROLL_TIMES.max
+        );
+        Err(RuleError::new("/roll", Code::CannotRoll, why))
+    }
+
+    /// The first rolled occurrence later than `after` and earlier than `regular`.
+    pub(super) fn next_rolled(&self, after: Timestamp, regular: Option<Fire>) -> Option<Fire> {
+        if !self.rolls() {
+            return None;
+        }
+        self.days_after(after.minus(REACH))
+            .take_while(|day| regular.is_none_or(|fire| *day < day_of(fire.wall.0)))
+            .flat_map(|day| self.rolled_from(day))
+            .find(|fire| fire.nominal > after)
+    }
+
+    /// The last rolled occurrence earlier than `before` and later than `regular`.
+    pub(super) fn prev_rolled(&self, before: Timestamp, regular: Option<Fire>) -> Option<Fire> {
+        if !self.rolls() {
+            return None;
+        }
+        let last = |before| self.prev_in(before, &NONE).map(|fire| day_of(fire.wall.0));
+        successors(last(before.plus(REACH)), |day| {
+            Some(last(self.midnight(*day))?.min(day - 1))
+        })
+        .take_while(|day| regular.is_none_or(|fire| *day > day_of(fire.wall.0)))
+        .flat_map(|day| self.rolled_from(day).into_iter().rev())
+        .find(|fire| fire.nominal < before)
+    }
+
+    pub(super) fn count_rolled(&self, from: Timestamp, to: Timestamp) -> u64 {
+        if !self.rolls() {
+            return 0;
+        }
+        let days = self
+            .days_after(from.minus(REACH))
+            .take_while(|day| self.midnight(*day) < to.plus(REACH));
+        let rolled = days.flat_map(|day| self.rolled_from(day));
+        width::to_u64(
+            rolled
+                .filter(|fire| (from..to).contains(&fire.nominal))
+                .count(),
+        )
+    }
+
+    /// Whether an occurrence on an excluded date runs on another day.
+    pub(super) fn is_rolled(&self, fire: &Fire) -> bool {
+        self.rolls()
+            && self
+                .rolled_from(day_of(fire.wall.0))
+                .iter()
+                .any(|to| to.wall == fire.wall)
+    }
+
+    pub(super) fn midnight(&self, day: i64) -> Timestamp {
+        seconds(self.zone.read(day * DAY).instant())
+    }
+
+    /// The times that the rule names from a day on, excluded or not.
+    fn named_from(&self, day: i64) -> impl Iterator<Item = Fire> {
+        let mut at = self.midnight(day).minus(Millis(1));
+        let next = move || self.next_in(at, &NONE).inspect(|fire| at = fire.nominal);
+        std::iter::from_fn(next).filter(move |fire| day_of(fire.wall.0) >= day)
+    }
+
+    /// Those of one day; none if there are too many to roll.
+    fn named_on(&self, day: i64) -> Vec<Fire> {
+        let mut all = self
+            .named_from(day)
+            .take_while(|fire| day_of(fire.wall.0) == day);
+        let some = all.by_ref().take(ROLL_TIMES.longest()).collect();
+        if all.next().is_some() {
+            Vec::new()
+        } else {
+            some
+        }
+    }
+
+    fn first_day_from(&self, day: i64) -> Option<i64> {
+        self.named_from(day).next().map(|fire| day_of(fire.wall.0))
+    }
+
+    fn days_after(&self, after: Timestamp) -> impl Iterator<Item = i64> {
+        let first = self.next_in(after, &NONE).map(|fire| day_of(fire.wall.0));
+        successors(first, |day| self.first_day_from(day + 1))
+    }
+
+    /// The day to which the occurrences of an excluded one move.
+    fn target(&self, day: i64) -> Option<i64> {
+        let step = if self.roll == Some(Roll::Next) { 1 } else { -1 };
+        let mut near = (0..=ROLL_DAYS.max.cast_signed()).map(|n| day + n * step);
+        let target = near
+            .find(|day| !self.excluded.has(*day))
+            .filter(|target| *target != day)?;
+        let (low, high) = (target.min(day + step), target.max(day + step));
+        self.first_day_from(low)
+            .is_none_or(|other| other > high)
+            .then_some(target)
+    }
+
+    /// What the occurrences of a day become, in order.
+    fn rolled_from(&self, day: i64) -> Vec<Fire> {
+        let Some(target) = self.target(day) else {
+            return Vec::new();
+        };
+        let mut fires = self.named_on(day);
+        for fire in &mut fires {
+            let fraction = Millis(fire.nominal.millis().rem_euclid(1_000).unsigned_abs());
+            let at = self.zone.read(fire.wall.0 + (target - day) * DAY).instant();
+            (fire.nominal, fire.reason) = (seconds(at).plus(fraction), FireReason::Rolled);
+        }
+        fires.retain(|fire| (self.from..=self.until).contains(&fire.nominal.millis()));
+        fires.sort_by_key(|fire| fire.nominal);
+        fires.dedup_by_key(|fire| fire.nominal);
+        fires
+    }
+}

@@ -1,0 +1,241 @@
+//! `punctual calendar …`
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::body::Body;
+use super::exit::Code;
+use super::failure::Failure;
+use super::occurrence::shown;
+use super::output::Output;
+use super::paging::{self, PageArgs};
+use punctual_client::{Client, Error};
+use punctual_wire::{Calendar, Move, Moves, Schedule};
+
+/// Verbs of `calendar`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Create one or replace it; its schedules follow.
+    Put {
+        /// The calendar as JSON; `-` is standard input. Flags add to it.
+        #[arg(long, short, value_name = "FILE")]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        days: Days,
+    },
+    /// Add days to one and keep the rest.
+    Add(Days),
+    /// Show one.
+    Get(Which),
+    /// Show all.
+    List(PageArgs),
+    /// Its last ten definitions.
+    Generations(Which),
+    /// The schedules that name it.
+    Schedules {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Delete one that no schedule names.
+    Delete(Which),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Which {
+    /// Its name.
+    calendar: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Days {
+    /// Its name.
+    calendar: String,
+    /// A date (2027-12-24) or a yearly rule ('25 DEC *', easter+1); may be given several times.
+    #[arg(long, value_name = "DAY")]
+    exclude: Vec<String>,
+    /// An exception from what is excluded, written in the same way.
+    #[arg(long, value_name = "DAY")]
+    include: Vec<String>,
+    /// Free text.
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Show which schedules would move; change nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+const HEADINGS: [&str; 6] = [
+    "CALENDAR",
+    "GENERATION",
+    "UPDATED",
+    "SCHEDULES",
+    "EXCLUDES",
+    "INCLUDES",
+];
+
+pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let row = |it: &Calendar| {
+        facts(it)
+            .into_iter()
+            .take(HEADINGS.len())
+            .map(|(_, value)| value)
+            .collect()
+    };
+    match verb {
+        Verb::Put { file, days } => {
+            let body = Body::from_file(file.as_deref())?;
+            let base = serde_json::to_string(&body).and_then(|text| serde_json::from_str(&text));
+            let base =
+                base.map_err(|why| Failure::usage(format!("--file is no calendar: {why}")))?;
+            put(days, body, base, client, output).await?;
+        }
+        Verb::Add(days) => {
+            let base = client.get_calendar(&days.calendar).await?.value;
+            put(days, Body::default(), base, client, output).await?;
+        }
+        Verb::Get(which) => {
+            let answer = client.get_calendar(&which.calendar).await?;
+            output.answer(&answer, |it| output.record(&facts(it)));
+        }
+        Verb::List(page) => {
+            let fetch = |size, cursor: Option<String>| async move {
+                client.list_calendars(Some(size), cursor.as_deref()).await
+            };
+            paging::list(&page, output, &HEADINGS, fetch, row).await?;
+        }
+        Verb::Generations(which) => {
+            let answer = client.calendar_generations(&which.calendar).await?;
+            output.answer(&answer, |page| {
+                output.table(&HEADINGS, &page.items.iter().map(row).collect::<Vec<_>>())
+            });
+        }
+        Verb::Schedules { which, page } => {
+            let name = &which.calendar;
+            client.get_calendar(name).await?;
+            let fetch = |size, cursor: Option<String>| async move {
+                client
+                    .calendar_schedules(name, Some(size), cursor.as_deref())
+                    .await
+            };
+            let row = |it: &Schedule| {
+                let next = it
+                    .status
+                    .as_ref()
+                    .and_then(|status| Some(status.next.as_ref()?.due_at));
+                vec![
+                    it.schedule_id.clone().unwrap_or_default(),
+                    it.rule.in_short(),
+                    shown(next),
+                ]
+            };
+            paging::list(&page, output, &["SCHEDULE", "RULE", "NEXT"], fetch, row).await?;
+        }
+        Verb::Delete(which) => {
+            let answer = client.delete_calendar(&which.calendar).await?;
+            output.answer(&answer, |_| {
+                output.line(&format!("deleted {}", which.calendar))
+            });
+        }
+    }
+    Ok(Code::Ok)
+}
+
+/// Writes `base` with the flags added. `body` brings what the server should judge: fields of a file that are not known here.
+async fn put(
+    days: Days,
+    mut body: Body,
+    base: Calendar,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let is_date = |day: &str| day.bytes().all(|b| b.is_ascii_digit() || b == b'-');
+    for (field, had, more, takes_dates) in [
+        ("exclude_dates", base.exclude_dates, &days.exclude, true),
+        ("exclude_rules", base.exclude_rules, &days.exclude, false),
+        ("include_dates", base.include_dates, &days.include, true),
+        ("include_rules", base.include_rules, &days.include, false),
+    ] {
+        let had = had.unwrap_or_default();
+        let more = more
+            .iter()
+            .filter(|day| is_date(day) == takes_dates && !had.contains(day));
+        body.set(
+            field,
+            Some(had.iter().chain(more).cloned().collect::<Vec<_>>()),
+        );
+    }
+    body.set("description", days.description.or(base.description));
+    body.set("revision", base.revision);
+    let (name, body) = (&days.calendar, &body);
+    if days.dry_run {
+        let fetch = |cursor: Option<String>| async move {
+            let answer = client
+                .put_calendar(name, body, true, cursor.as_deref())
+                .await?;
+            Ok(answer.value.status.and_then(|status| status.moves))
+        };
+        return show_moves(fetch, output).await;
+    }
+    let answer = client.put_calendar(name, body, false, None).await?;
+    let outcome = answer.outcome.as_deref().unwrap_or("stored");
+    output.answer(&answer, |_| output.line(&format!("{outcome} {name}")));
+    Ok(())
+}
+
+/// Shows all pages of a dry run.
+pub(super) async fn show_moves<F>(
+    fetch: impl Fn(Option<String>) -> F,
+    output: &Output,
+) -> Result<(), Failure>
+where
+    F: Future<Output = Result<Option<Moves>, Error>>,
+{
+    let mut all = fetch(None).await?.unwrap_or_default();
+    while all.next_cursor.is_some() {
+        let page = fetch(all.next_cursor).await?.unwrap_or_default();
+        all.items.extend(page.items);
+        all.next_cursor = page.next_cursor;
+    }
+    if output.is_json() {
+        output.json(&all);
+        return Ok(());
+    }
+    let time = |at: Option<_>| at.map_or("never".to_owned(), |at| shown(Some(at)));
+    let row = |it: Move| vec![it.tenant, it.schedule_id, time(it.before), time(it.after)];
+    let rows: Vec<_> = all.items.into_iter().map(row).collect();
+    if !rows.is_empty() {
+        output.table(&["TENANT", "SCHEDULE", "BEFORE", "AFTER"], &rows);
+    }
+    output.line(&format!(
+        "schedules that would move within a year: {}",
+        rows.len()
+    ));
+    Ok(())
+}
+
+fn facts(it: &Calendar) -> [(&'static str, String); 7] {
+    let status = it.status.clone().unwrap_or_default();
+    let days = |lists: [&Option<Vec<String>>; 2]| {
+        lists
+            .map(|list| list.clone().unwrap_or_default())
+            .concat()
+            .join("; ")
+    };
+    let replanning = if status.replanning {
+        " (replanning)"
+    } else {
+        ""
+    };
+    [
+        ("calendar", it.calendar.clone().unwrap_or_default()),
+        ("generation", it.generation.unwrap_or_default().to_string()),
+        ("updated", shown(Some(status.updated_at))),
+        ("schedules", format!("{}{replanning}", status.schedules)),
+        ("excludes", days([&it.exclude_rules, &it.exclude_dates])),
+        ("includes", days([&it.include_rules, &it.include_dates])),
+        ("description", it.description.clone().unwrap_or_default()),
+    ]
+}

@@ -1,0 +1,71 @@
+//! `punctual forecast`
+
+use clap::Args;
+
+use super::exit::Code;
+use super::failure::Failure;
+use super::occurrence::shown;
+use super::output::Output;
+use punctual_base::time::Millis;
+use punctual_client::Client;
+use punctual_wire::Instant;
+
+/// Schedules that people are shown.
+const SHOWN: usize = 10;
+
+/// What `forecast` is given.
+#[derive(Debug, Args)]
+pub(super) struct Forecast {
+    /// The first minute (default: now).
+    #[arg(long, value_name = "TIME")]
+    start: Option<Instant>,
+    /// How many minutes (default: a day). More than 60 are shown by the hour.
+    #[arg(long, value_name = "N")]
+    minutes: Option<u32>,
+    /// Only schedules of this queue.
+    #[arg(long)]
+    queue: Option<String>,
+    /// Of all tenants.
+    #[arg(long)]
+    all_tenants: bool,
+}
+
+pub(super) async fn run(args: Forecast, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let tenant = (!args.all_tenants).then(|| client.tenant());
+    let answer = client
+        .forecast(args.start, args.minutes, tenant, args.queue.as_deref())
+        .await?;
+    output.answer(&answer, |it| {
+        let time = |minute| shown(Some(it.start.0.plus(Millis::minutes(minute)).into()));
+        let step = if it.minutes.len() > 60 { 60 } else { 1 };
+        let rows = (0..)
+            .step_by(step)
+            .zip(it.minutes.chunks(step))
+            .map(|(first, counts)| {
+                let most = counts.iter().max().unwrap_or(&0);
+                vec![
+                    time(first),
+                    counts.iter().sum::<u64>().to_string(),
+                    most.to_string(),
+                ]
+            });
+        output.table(
+            &["FROM", "OCCURRENCES", "MOST IN A MINUTE"],
+            &rows.collect::<Vec<_>>(),
+        );
+        let rows = it.busiest.iter().take(SHOWN).cloned();
+        let rows = rows.map(|s| vec![s.tenant, s.schedule_id, s.queue, s.occurrences.to_string()]);
+        output.line("");
+        output.table(
+            &["TENANT", "SCHEDULE", "QUEUE", "OCCURRENCES"],
+            &rows.collect::<Vec<_>>(),
+        );
+        if it.sampled {
+            output.note(&format!(
+                "estimated from {} of {} schedules",
+                it.examined, it.schedules
+            ));
+        }
+    });
+    Ok(Code::Ok)
+}

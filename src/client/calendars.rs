@@ -1,0 +1,130 @@
+//! Calls on calendars and zone data, and the forecast.
+
+use serde::Serialize;
+
+use super::lists::paged;
+use super::{Answer, Call, Client, Error, Method, segment};
+use punctual_wire::{Calendar, Forecast, Instant, Page, PutTzdata, Schedule, Tzdata};
+
+impl Client {
+    fn calendar_path(&self, name: &str, rest: &str) -> String {
+        self.tenant_path(&format!("calendars/{}{rest}", segment(name)))
+    }
+
+    /// Creates or replaces a calendar; `body` is a [`Calendar`] or JSON of that form. A dry run lists what would move, from `cursor` on.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 422 `invalid_request`; 412 `revision_mismatch` when the body has another revision.
+    pub async fn put_calendar<B: Serialize + ?Sized + Sync>(
+        &self,
+        name: &str,
+        body: &B,
+        dry_run: bool,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Calendar>, Error> {
+        let call = Self::with_body(Method::Put, self.calendar_path(name, ""), body)?;
+        self.call(
+            call.query("dry_run", dry_run.then_some(true))
+                .query("cursor", cursor),
+        )
+        .await
+    }
+
+    /// Reads a calendar, and how many schedules name it.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `calendar_not_found`.
+    pub async fn get_calendar(&self, name: &str) -> Result<Answer<Calendar>, Error> {
+        self.read(self.calendar_path(name, "")).await
+    }
+
+    /// The last ten definitions of a calendar, newest first.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `calendar_not_found`.
+    pub async fn calendar_generations(&self, name: &str) -> Result<Answer<Page<Calendar>>, Error> {
+        self.read(self.calendar_path(name, "/generations")).await
+    }
+
+    /// One page of the tenant's calendars in order of their names.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn list_calendars(
+        &self,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Calendar>>, Error> {
+        self.call(paged(self.tenant_path("calendars"), page_size, cursor))
+            .await
+    }
+
+    /// One page of the schedules that name a calendar.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn calendar_schedules(
+        &self,
+        name: &str,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
+        self.call(
+            paged(self.tenant_path("schedules"), page_size, cursor).query("calendar", Some(name)),
+        )
+        .await
+    }
+
+    /// Deletes a calendar that no schedule names.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `calendar_not_found`; 409 `calendar_in_use`.
+    pub async fn delete_calendar(&self, name: &str) -> Result<Answer<serde_json::Value>, Error> {
+        self.call(Call::new(Method::Delete, self.calendar_path(name, "")))
+            .await
+    }
+
+    /// Which zone data is active.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn get_tzdata(&self) -> Result<Answer<Tzdata>, Error> {
+        self.call(Call::new(Method::Get, "/v1/tzdata")).await
+    }
+
+    /// Activates zone data. A dry run lists what would move, from `cursor` on.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 422 `invalid_request`.
+    pub async fn put_tzdata(
+        &self,
+        body: &PutTzdata,
+        dry_run: bool,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Tzdata>, Error> {
+        let call = Self::with_body(Method::Put, "/v1/tzdata".to_owned(), body)?;
+        self.call(
+            call.query("dry_run", dry_run.then_some(true))
+                .query("cursor", cursor),
+        )
+        .await
+    }
+
+    /// Occurrences by minute; by default for a day from now, of all tenants and queues that the caller reaches.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `tenant_not_found`.
+    pub async fn forecast(
+        &self,
+        start: Option<Instant>,
+        minutes: Option<u32>,
+        tenant: Option<&str>,
+        queue: Option<&str>,
+    ) -> Result<Answer<Forecast>, Error> {
+        let call = Call::new(Method::Get, "/v1/forecast")
+            .query("start", start)
+            .query("minutes", minutes);
+        self.call(call.query("tenant", tenant).query("queue", queue))
+            .await
+    }
+}

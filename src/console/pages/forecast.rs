@@ -1,0 +1,105 @@
+//! The forecast: where is room?
+
+use askama::Template;
+use punctual_api::reply::Reply;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_wire::Forecast;
+
+use super::drawn;
+use crate::frame::Frame;
+use crate::show::{encoded, grouped};
+use crate::visitor::{Refused, Visitor};
+
+/// Shades of a minute in which something fires.
+const SHADES: u32 = 4;
+
+#[derive(Template)]
+#[template(path = "forecast.html")]
+struct Page<'a> {
+    f: &'a Frame,
+    it: Forecast,
+    /// Names and values, empty ones too.
+    filters: [(&'static str, &'a str); 2],
+}
+
+struct Minute {
+    at: Timestamp,
+    count: u64,
+    shade: u32,
+}
+
+impl Minute {
+    fn clock(&self) -> String {
+        self.at.to_rfc3339().chars().skip(11).take(5).collect()
+    }
+}
+
+/// A day from the present hour on, or the one minute that the address names.
+pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
+    let filters = ["tenant", "queue"].map(|name| (name, visitor.param(name).unwrap_or_default()));
+    let now = visitor.now().millis();
+    let hour = Timestamp::from_millis(now - now % 3_600_000).to_rfc3339();
+    let mut query = match visitor.param("at") {
+        Some(at) => vec![("start", at), ("minutes", "1")],
+        None => vec![("start", hour.as_str())],
+    };
+    query.extend(filters.iter().filter(|(_, value)| !value.is_empty()));
+    let it = visitor.get("/v1/forecast", &query).await?;
+    // It costs a reading of many schedules, and changes slowly.
+    let f = &Frame::new(visitor, "Forecast", "Forecast").await.every(0);
+    drawn(&Page { f, it, filters })
+}
+
+impl Page<'_> {
+    fn most(&self) -> u64 {
+        self.it.minutes.iter().copied().max().unwrap_or(0)
+    }
+
+    fn minutes(&self) -> Vec<Minute> {
+        let most = self.most();
+        // Each shade is a third of the next: beside a peak at midnight, even steps would all look alike.
+        let shade = |count: u64| {
+            (1..=SHADES).rfind(|shade| *shade == 1 || count * 3_u64.pow(SHADES + 1 - shade) > most)
+        };
+        let one = |(n, &count)| Minute {
+            at: self.it.start.0.plus(Millis::minutes(n)),
+            count,
+            shade: shade(count).unwrap_or(1),
+        };
+        (0..).zip(&self.it.minutes).map(one).collect()
+    }
+
+    fn peaks(&self) -> Vec<Minute> {
+        let mut all = self.minutes();
+        all.sort_by_key(|minute| std::cmp::Reverse(minute.count));
+        all.into_iter()
+            .filter(|minute| minute.count > 0)
+            .take(10)
+            .collect()
+    }
+
+    fn amount(&self, minute: &Minute) -> String {
+        format!(
+            "{}{}",
+            if self.it.sampled { "about " } else { "" },
+            grouped(minute.count)
+        )
+    }
+
+    fn total(&self) -> String {
+        let count = self.it.minutes.iter().sum();
+        let about = if self.it.sampled { "About " } else { "" };
+        format!(
+            "{about}{} occurrence{}",
+            grouped(count),
+            if count == 1 { "" } else { "s" }
+        )
+    }
+
+    /// The filters, as the end of an address.
+    fn kept(&self) -> String {
+        let set = self.filters.iter().filter(|(_, value)| !value.is_empty());
+        set.map(|(name, value)| format!("&{name}={}", encoded(value)))
+            .collect()
+    }
+}

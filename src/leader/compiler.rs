@@ -1,0 +1,112 @@
+//! Compiles rules with the replicated calendars and zone data.
+//!
+//! Purpose: each version of a calendar or a release is expanded once and shared by all rules. Callers: `rules`, `replanning`,
+//! `api`. Invariant: an expansion is found by the address of what it was made from. A revision would not do: a dry run
+//! makes those that real writes make later.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use punctual_base::ids::{Revision, TenantId, TenantNo};
+use punctual_base::rule::{CalendarSpec, ZoneRelease};
+use punctual_calendar::{CalendarDays, Compiled, ZoneData};
+use punctual_model::almanac::{Almanac, CalendarVersion, ZonesVersion};
+use punctual_model::schedule::Schedule;
+use punctual_planner::identity;
+
+/// Expansions kept: two versions of every calendar.
+const EXPANDED_MAX: usize = 2 * punctual_base::limits::CALENDARS.longest();
+
+/// By address, which the weak pointer keeps from being used again.
+type Expanded<S, T> = Mutex<BTreeMap<usize, (Weak<S>, T)>>;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Compiler {
+    calendars: Expanded<CalendarSpec, Option<Arc<CalendarDays>>>,
+    releases: Expanded<ZoneRelease, ZoneData>,
+}
+
+impl Compiler {
+    /// The active zone data.
+    #[must_use]
+    pub fn zones(&self, almanac: &Almanac) -> ZoneData {
+        self.release(almanac.zones.active.as_ref())
+    }
+
+    /// The days that a calendar excludes now; `None`: the tenant has none of this name.
+    #[must_use]
+    pub fn calendar(
+        &self,
+        almanac: &Almanac,
+        tenant: TenantNo,
+        name: &str,
+    ) -> Option<Arc<CalendarDays>> {
+        self.days(almanac.versions(tenant, name).first()?)
+    }
+
+    /// The rule of a schedule as it read at `basis`, or by the oldest versions that are kept. `almanac` must not have been
+    /// read before the schedule.
+    ///
+    /// # Errors
+    /// In words, when a zone or a calendar is missing.
+    pub fn stored(
+        &self,
+        almanac: &Almanac,
+        tenant: &TenantId,
+        row: &Schedule,
+        basis: Revision,
+    ) -> Result<Compiled, String> {
+        let rule = &row.spec.rule;
+        let active = almanac
+            .zones
+            .active
+            .as_ref()
+            .filter(|v| v.revision <= basis);
+        let zones = self.release(
+            active
+                .or(almanac.zones.former.as_ref())
+                .filter(|_| rule.may_name_zone()),
+        );
+        let calendars = |name: &str| {
+            let versions = almanac.versions(row.tenant, name);
+            self.days(
+                versions
+                    .iter()
+                    .find(|v| v.revision <= basis)
+                    .or(versions.last())?,
+            )
+        };
+        Compiled::stored(rule, &zones, &identity(tenant, &row.id), &calendars).map_err(|errors| {
+            let all: Vec<String> = errors.iter().map(ToString::to_string).collect();
+            all.join("; ")
+        })
+    }
+
+    fn release(&self, version: Option<&ZonesVersion>) -> ZoneData {
+        version.map_or_else(ZoneData::bundled, |v| {
+            once(&self.releases, &v.release, ZoneData::of)
+        })
+    }
+
+    fn days(&self, version: &CalendarVersion) -> Option<Arc<CalendarDays>> {
+        once(&self.calendars, &version.spec, |spec| {
+            CalendarDays::new(spec).ok().map(Arc::new)
+        })
+    }
+}
+
+fn once<S, T: Clone>(kept: &Expanded<S, T>, source: &Arc<S>, expand: impl FnOnce(&S) -> T) -> T {
+    let address = Arc::as_ptr(source).addr();
+    if let Some((_, found)) = kept.lock().get(&address) {
+        return found.clone();
+    }
+    let made = expand(source);
+    let mut kept = kept.lock();
+    let has_room = kept.len() < EXPANDED_MAX;
+    kept.retain(|_, (source, _)| has_room && source.strong_count() > 0);
+    kept.insert(address, (Arc::downgrade(source), made.clone()));
+    made
+}

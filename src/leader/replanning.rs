@@ -1,0 +1,138 @@
+//! Finding schedules whose calendars or zone data changed, and their new plans.
+//!
+//! Callers: the office, as a job; `firing`, for a schedule that is due before its turn. Invariants:
+//! 1. Where a pass stands is not replicated. A schedule's basis says whether it is done, so a new leader reads again and
+//!    writes only what is left.
+//! 2. A change is reported as through only after a whole pass that left nothing out.
+
+use std::sync::Arc;
+
+use crate::compiler::Compiler;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{Revision, TenantId, TenantNo};
+use punctual_base::time::Timestamp;
+use punctual_model::almanac::Almanac;
+use punctual_model::command::schedules::Replan;
+use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
+use punctual_planner as planner;
+use punctual_state::reader::lists::{Listing, Size};
+use punctual_state::replica::Replica;
+use punctual_state::resident::Resident;
+
+/// Schedules read at a time; a step ends when it has this many plans. Other work waits while a step is applied.
+const PAGE: usize = 40;
+/// Pages of one step.
+const PAGES: usize = 25;
+
+/// One walk over the schedules that changes may concern.
+#[derive(Debug)]
+pub struct Pass {
+    /// The latest change when it began.
+    pub(crate) upto: Revision,
+    /// Those that are left; the last one is being read.
+    pub(crate) tenants: Vec<(TenantNo, TenantId)>,
+    after: Option<Vec<u8>>,
+    /// No schedule was left out so far.
+    pub(crate) is_whole: bool,
+}
+
+impl Pass {
+    /// `None`: every schedule follows every change, or they have to follow a correction of the clock first.
+    pub(crate) fn begin(resident: &Resident) -> Option<Self> {
+        let (upto, done) = (resident.cluster.replan_to, resident.cluster.replanned);
+        if upto <= done || resident.cluster.retiming {
+            return None;
+        }
+        let almanac = &resident.almanac;
+        let is_concerned = |tenant| {
+            let mut latest = almanac
+                .of_tenant(tenant)
+                .filter_map(|row| row.versions.first());
+            latest.any(|v| v.revision > done)
+                || almanac.zones.active.iter().any(|v| v.revision > done)
+        };
+        let tenants = resident.tenants.iter().filter(|(no, _)| is_concerned(**no));
+        let tenants = tenants.map(|(no, row)| (*no, row.id.clone())).collect();
+        Some(Self {
+            upto,
+            tenants,
+            after: None,
+            is_whole: true,
+        })
+    }
+
+    /// The next plans. Blocks on the disk.
+    pub(crate) fn step(
+        &mut self,
+        replica: &Replica,
+        compiler: &Compiler,
+        now: Timestamp,
+    ) -> Result<Vec<Replan>, Fault> {
+        let listing = Listing::of(replica);
+        let almanac = Arc::clone(&replica.resident().almanac);
+        let size = Size {
+            examined: PAGE,
+            ..Size::of(PAGE)
+        };
+        let is_outdated = |row: &Schedule, status: &ScheduleStatus| {
+            almanac.basis(row.tenant, &row.spec.rule) > status.basis
+        };
+        let mut items = Vec::new();
+        for _ in 0..PAGES {
+            let Some((no, tenant)) = self.tenants.last().filter(|_| items.len() < PAGE) else {
+                break;
+            };
+            let page = listing.schedules((*no, ""), self.after.as_deref(), size, is_outdated)?;
+            for (row, status) in &page.items {
+                match replan(compiler, &almanac, tenant, (row, status), now) {
+                    Ok(Some(item)) => items.push(item),
+                    Ok(None) => self.is_whole = false,
+                    Err(why) => {
+                        tracing::error!(%tenant, schedule = %row.id, "its rule cannot be planned: {why}")
+                    }
+                }
+            }
+            self.after = page.next;
+            if self.after.is_none() {
+                self.tenants.pop();
+            }
+        }
+        Ok(items)
+    }
+}
+
+/// The new plan of a schedule. `None`: it needs none, or what was due before the change has to be fired first.
+pub(crate) fn replan(
+    compiler: &Compiler,
+    almanac: &Almanac,
+    tenant: &TenantId,
+    (row, status): (&Schedule, &ScheduleStatus),
+    now: Timestamp,
+) -> Result<Option<Replan>, String> {
+    let changed = almanac.outdated_at(row.tenant, &row.spec.rule, status.basis);
+    // From log time to calendar time.
+    let changed = changed
+        .filter(|at| *at <= now)
+        .map(|at| at.shifted(-status.offset));
+    let now = now.shifted(-status.offset);
+    let Some(changed) = changed.filter(|at| status.next.is_none_or(|next| next.due_at > *at))
+    else {
+        return Ok(None);
+    };
+    let basis = almanac.basis(row.tenant, &row.spec.rule);
+    let former = compiler.stored(almanac, tenant, row, status.basis)?;
+    let new = compiler.stored(almanac, tenant, row, basis)?;
+    // A resume plans the one; the other meets excluded dates when it is due.
+    let keeps_plan = matches!(status.state, ScheduleState::Paused(_)) || new.after_end().is_some();
+    let decision =
+        (!keeps_plan).then(|| planner::plan_change(status, (&former, &new), changed, now));
+    Ok(Some(Replan {
+        tenant: row.tenant,
+        id: row.id.clone(),
+        seen: planner::seen(row, status),
+        revision: row.revision,
+        basis,
+        plan: decision.as_ref().map(|decision| decision.plan),
+        steps: decision.map(|decision| decision.steps).unwrap_or_default(),
+    }))
+}

@@ -1,0 +1,66 @@
+//! New plans after a calendar or the zone data changed. Definition, generation and revision stay.
+
+use super::{arm, disarm, follow_anew, leads_on, load, seen, store_status};
+use crate::apply::{Apply, Verdict};
+use crate::context::Context;
+use crate::firing::steps;
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_model::command::outcome::Outcome;
+use punctual_model::command::schedules::{Replan, ReplanSchedules, Step};
+use punctual_model::schedule::ScheduleState;
+
+impl Apply for ReplanSchedules {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, rows: &mut Rows<'_>) {
+        for item in &self.items {
+            rows.schedule(Some(item.tenant), &item.id);
+        }
+    }
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let mut done = 0;
+        for item in &self.items {
+            done += u32::from(replan(context, item)?);
+        }
+        if self.through > context.state.cluster.replanned {
+            context.cluster_mut().replanned = self.through;
+        }
+        Ok(Ok(Outcome::Processed { done }))
+    }
+}
+
+/// Whether the schedule took the plan.
+fn replan(context: &mut Context<'_>, item: &Replan) -> Result<bool, Fault> {
+    let Some((schedule, mut status)) = load(context, item.tenant, &item.id)? else {
+        return Ok(false);
+    };
+    let read = seen(&schedule, &status);
+    let may_decide = status.state == ScheduleState::Active
+        || item.steps.iter().all(|step| matches!(step, Step::Skip(_)));
+    let is_sound = item.plan.is_none_or(|plan| {
+        may_decide
+            && leads_on(&plan, Some(read))
+            && steps::lie_between(read.cursor, &item.steps, plan.cursor)
+    });
+    if item.seen != read || item.revision != schedule.revision || !is_sound {
+        return Ok(false);
+    }
+    status.basis = item.basis;
+    // Also when the time stays: a firing that is under way is superseded now, and the leader must hear of the entry again.
+    disarm(context, &schedule, &mut status);
+    match &item.plan {
+        None => arm(context, &schedule, &mut status),
+        Some(plan) => {
+            steps::decide(context, &schedule, &mut status, &item.steps)?;
+            follow_anew(context, &schedule, &mut status, plan);
+        }
+    }
+    store_status(context, &schedule, &status)?;
+    Ok(true)
+}
