@@ -20,6 +20,7 @@ pub mod access;
 pub mod actions;
 pub mod body;
 pub mod call;
+pub mod control;
 pub mod convert;
 pub mod cursor;
 mod defaults;

@@ -71,6 +71,8 @@ codes! {
     CalendarNotFound: "calendar_not_found", 404, false, "The calendar does not exist.";
     ExecutionNotFound: "execution_not_found", 404, false, "The execution does not exist.";
     OperationNotFound: "operation_not_found", 404, false, "There is no such operation.";
+    PlanNotFound: "plan_not_found", 404, false, "There is no such plan.";
+    ResourceNotFound: "resource_not_found", 404, false, "No manifest manages a resource of this name.";
     WorkerNotFound: "worker_not_found", 404, false, "The leader has not seen this worker.";
     TokenNotFound: "token_not_found", 404, false, "There is no token of this name.";
     MemberNotFound: "member_not_found", 404, false, "The node is not a member.";
@@ -86,6 +88,17 @@ codes! {
     NotFinal: "not_final", 409, false, "The execution is not final.";
     AlreadyFinal: "already_final", 409, false, "The execution is final.";
     OperationEnded: "operation_ended", 409, false, "The operation has ended.";
+    ManagedByManifest: "managed_by_manifest", 409, false, "A collection of manifests manages the object.";
+    PruneGuard: "prune_guard", 409, false, "The prune looks like an accident.";
+    Pinned: "pinned", 409, false, "The change was rolled back before.";
+    BaseMoved: "base_moved", 409, false, "A resource is not as it was when the change was planned.";
+    PlanHashMismatch: "plan_hash_mismatch", 409, false, "The plan has another hash.";
+    PlanEnded: "plan_ended", 409, false, "The plan is applied, expired or incomplete.";
+    PlanRejected: "plan_rejected", 409, false, "Somebody rejected the plan.";
+    ApprovalRequired: "approval_required", 409, false, "The plan lacks approvals.";
+    ApprovalSelf: "approval_self", 403, false, "The author of a plan may not approve it.";
+    PolicyDenied: "policy_denied", 403, false, "A policy forbids the plan, or no change window is open.";
+    PolicyMoved: "policy_moved", 409, true, "Policies changed while the plan was evaluated.";
     NotDeadLettered: "not_dead_lettered", 409, false, "The execution is no dead letter.";
     ExecutionLeased: "execution_leased", 409, true, "A worker has the execution.";
     QueueInUse: "queue_in_use", 409, false, "The queue holds work, or a schedule names it.";

@@ -42,6 +42,8 @@ mod notices;
 mod operations;
 mod overlaps;
 mod overview;
+mod plan_policies;
+mod plans;
 mod reach;
 mod schedules;
 mod search;

@@ -143,6 +143,24 @@ bounds! {
     TOKEN_NAMES: 1 ..= 100 "items", "Names and prefixes of tenants, or of queues, that one token reaches.";
     TOKEN_LIFE_MS: 1_000 ..= 315_360_000_000 "ms", "How long a token holds, when it ends by itself.";
     TOKEN_OVERLAP_MS: 0 ..= 2_592_000_000 "ms", "How long the former secret of a token still holds.";
+    MANIFESTS: 0 ..= 20_000 "items", "Manifests, and changes, of one plan.";
+    SPEC_BYTES: 0 ..= 65_536 "bytes", "`spec` of a manifest, as JSON text.";
+    PLAN_BYTES: 0 ..= 33_554_432 "bytes", "Changes of one plan, with the definitions before and after.";
+    CHILD_PLAN_CHANGES: 0 ..= 1_000 "items", "Changes of a child plan.";
+    PLANS: 0 ..= 500 "items", "Plans that are kept; the oldest goes first.";
+    PLAN_LIFE_MS: 60_000 ..= 604_800_000 "ms", "How long an approval counts or a change window is open; a plan expires after the maximum.";
+    PRUNE_HOLD_MS: 60_000 ..= 2_592_000_000 "ms", "How long a deletion by a plan is held.";
+    RESOURCES: 0 ..= 100_000 "items", "Managed resources of the cluster.";
+    RESOURCE_VERSIONS: 0 ..= 20 "items", "Versions that are kept of a managed resource.";
+    PINS: 0 ..= 10 "items", "Hashes that stay pinned after rollbacks of one resource.";
+    POLICIES: 0 ..= 50 "items", "Policies of the cluster.";
+    POLICY_BYTES: 0 ..= 8_192 "bytes", "`spec` of a policy, as JSON text.";
+    POLICY_ITEMS: 1 ..= 20 "items", "A list in a policy.";
+    GLOB_BYTES: 1 ..= 128 "bytes", "A glob or the path of a field in a policy.";
+    PLAN_PERCENT: 0 ..= 100 "percent", "`max_percent` of a policy.";
+    APPROVALS: 1 ..= 32 "items", "Approvals of a plan.";
+    FINDINGS: 0 ..= 100 "items", "Findings that are kept of a plan, the gravest first.";
+    TESTED_PLANS: 1 ..= 50 "items", "Plans that a policy is tested against.";
     OPERATION_RATE: 1 ..= 1_000 "items", "Things that an operation deals with in a second.";
     RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation or a brake comes up to full speed.";
     AFTER: 0 ..= 100 "items", "Executions that one execution waits for.";
@@ -171,6 +189,7 @@ macro_rules! fields {
 // Which row a converter uses, for the OpenAPI document. A test sends a value beyond either end of each.
 fields! {
     AdvanceClock { by: CLOCK_ADVANCE_MS, }
+    Approvers { count: APPROVALS, expires_after: PLAN_LIFE_MS, }
     Backfill { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
     Brake { max_failed: BRAKE_FAILED, window: BRAKE_WINDOW, probe_every: PROBE_EVERY_MS, ramp: RAMP_MS, }
     Calendar {
@@ -194,6 +213,7 @@ fields! {
     }
     CompleteLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
     CreateOperation { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
+    CreatePlan { manifests: MANIFESTS, hold: PRUNE_HOLD_MS, source_ref: REASON_BYTES, }
     CreateToken {
         token: NAME_CHARACTERS,
         tenants: TOKEN_NAMES,
@@ -214,6 +234,13 @@ fields! {
     Notify { queue: NAME_CHARACTERS, kind: NAME_CHARACTERS, at_most_every: NOTICE_EVERY_MS, }
     OnCompleted { keep_for: KEEP_FOR_MS, }
     OverlapPolicy { max_open: MAX_OPEN, buffer: OVERLAP_BUFFER, }
+    PolicyRules {
+        min_interval: EVERY_MS,
+        max_resources: LIMIT_VALUE,
+        max_changes: LIMIT_VALUE,
+        max_deletes: LIMIT_VALUE,
+        max_percent: PLAN_PERCENT,
+    }
     Preview { count: PREVIEW_COUNT, }
     Queue {
         max_pending: LIMIT_VALUE,
@@ -282,6 +309,7 @@ fields! {
         schedules_max: LIMIT_VALUE,
         open_executions_max: LIMIT_VALUE,
     }
+    TestPolicy { last: TESTED_PLANS, }
     Timeouts { start: TIMEOUT_MS, attempt: TIMEOUT_MS, total: TIMEOUT_MS, }
     Unique { key: KEY_BYTES, }
 }

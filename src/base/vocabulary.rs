@@ -4,10 +4,12 @@
 //! `model`, which store them, and `wire`, which shows them; each gives on the ones that belong to it.
 //! Invariants: those of [`crate::record`], so new values go last; a word never changes.
 
+mod control;
 mod words;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub use control::{ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect};
 use words::{Values, words};
 
 words! {

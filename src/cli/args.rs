@@ -117,6 +117,10 @@ pub(super) struct Connection {
         help_heading = "Server"
     )]
     pub(super) timeout: Duration,
+
+    /// Change or delete an object although a manifest manages it; for admins, and recorded as drift.
+    #[arg(long, global = true, help_heading = "Server")]
+    pub(super) force_managed: bool,
 }
 
 impl Connection {
@@ -161,7 +165,7 @@ impl Connection {
             deadline: self.timeout,
             try_timeout: Options::default().try_timeout.min(self.timeout),
         };
-        Ok(Client::connect(&self.server, options)?)
+        Ok(Client::connect(&self.server, options)?.forcing(self.force_managed))
     }
 }
 
@@ -183,6 +187,8 @@ pub(super) enum Noun {
     /// Many things at once: replay, discard, cancel, pause, resume or delete what matches.
     #[command(subcommand)]
     Operation(operation::Verb),
+    #[command(flatten)]
+    Control(super::control::Verb),
     /// Lines of work that workers serve.
     #[command(subcommand)]
     Queue(queue::Verb),

@@ -32,6 +32,8 @@ pub(super) enum Failure {
     Call(Error),
     /// Anything else.
     Other(String),
+    /// One of these, from a command that has exit codes of its own.
+    Coded(Code, Box<Self>),
 }
 
 impl Failure {
@@ -54,6 +56,7 @@ impl Failure {
                 _ => Code::Failed,
             },
             Self::Other(_) => Code::Failed,
+            Self::Coded(code, _) => *code,
         }
     }
 
@@ -97,7 +100,11 @@ impl Failure {
             "exit_code": self.code().number(),
             "detail": self.lines().join("\n"),
         });
-        if let Self::Call(Error::Problem(problem)) = self {
+        let cause = match self {
+            Self::Coded(_, cause) => cause,
+            _ => self,
+        };
+        if let Self::Call(Error::Problem(problem)) = cause {
             told["problem"] = serde_json::to_value(problem).unwrap_or_default();
         }
         told
@@ -107,6 +114,7 @@ impl Failure {
     pub(super) fn lines(&self) -> Vec<String> {
         match self {
             Self::Usage(text) | Self::Other(text) => text.lines().map(str::to_owned).collect(),
+            Self::Coded(_, failure) => failure.lines(),
             Self::Config(error) => error.to_string().lines().map(str::to_owned).collect(),
             Self::Call(Error::Problem(problem)) => {
                 let what = if problem.detail.is_empty() {

@@ -24,6 +24,7 @@ mod compare;
 mod completions;
 mod config;
 mod conformance;
+mod control;
 mod dead_letters;
 mod execution;
 pub mod exit;
@@ -86,6 +87,10 @@ pub fn main() -> ExitCode {
 fn run(words: &[OsString]) -> ExitCode {
     let matches = match help::command(words.len() <= 2).try_get_matches_from(words) {
         Ok(matches) => matches,
+        Err(error) if error.use_stderr() && is_about_plan(words) => {
+            output::usage(&error);
+            return exit::Code::Failed.into();
+        }
         // Help and version are "errors" of clap that belong on standard output.
         Err(error) => return output::usage(&error),
     };
@@ -111,6 +116,10 @@ fn run(words: &[OsString]) -> ExitCode {
             } else {
                 failure.with_flags(words)
             };
+            let failure = match is_about_plan(words) {
+                true => control::coded(failure),
+                false => failure,
+            };
             output.failure(&failure);
             failure.code()
         });
@@ -126,6 +135,19 @@ fn run(words: &[OsString]) -> ExitCode {
             reason = "no runtime lives between two looks"
         )]
         std::thread::sleep(WATCH_PAUSE);
+    }
+}
+
+/// Whether the command has the exit codes of plans, even if its words are wrong: a typo must not read as "2: changes".
+fn is_about_plan(words: &[OsString]) -> bool {
+    let lenient = help::command(false)
+        .ignore_errors(true)
+        .try_get_matches_from(words);
+    match lenient.as_ref().ok().and_then(ArgMatches::subcommand_name) {
+        Some(name) => control::VERBS.contains(&name),
+        None => words
+            .iter()
+            .any(|word| control::VERBS.iter().any(|verb| word == verb)),
     }
 }
 
@@ -166,6 +188,7 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Schedule(verb) => schedule::run(verb, &client, output).await,
         Noun::Execution(verb) => execution::run(verb, &client, output).await,
         Noun::Operation(verb) => operation::run(verb, &client, output).await,
+        Noun::Control(verb) => control::run(verb, &client, output).await,
         Noun::Queue(verb) => queue::run(verb, &client, output).await,
         Noun::Key(verb) => key::run(verb, &client, output).await,
         Noun::Kind(verb) => kind::run(verb, &client, output).await,

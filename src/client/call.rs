@@ -45,7 +45,7 @@ impl Method {
 /// A call to send. The idempotency key of a POST is drawn when it is made, so every repeat carries the same.
 #[derive(Clone, Debug)]
 pub struct Call {
-    method: Method,
+    pub(super) method: Method,
     path: String,
     query: Vec<(&'static str, String)>,
     headers: Vec<(&'static str, String)>,

@@ -57,6 +57,7 @@ mod leases;
 mod lists;
 mod operations;
 mod pauses;
+mod plans;
 mod queues;
 mod retry;
 mod schedules;
@@ -123,6 +124,8 @@ pub struct Client {
     transport: Arc<dyn Transport>,
     servers: Arc<ServerList>,
     options: Options,
+    /// See [`Client::forcing`].
+    forces: bool,
 }
 
 impl Client {
@@ -147,6 +150,7 @@ impl Client {
             transport,
             servers: Arc::new(servers),
             options,
+            forces: false,
         }
     }
 
@@ -168,6 +172,8 @@ impl Client {
     /// [`Error::Problem`] when the server refuses, [`Error::Unavailable`] when no server answered in time or every
     /// answer was 429 or 503, [`Error::Unreadable`] when an answer is not of the expected form.
     pub async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<Answer<T>, Error> {
+        let is_edit = matches!(call.method, Method::Put | Method::Patch | Method::Delete);
+        let call = call.query("force", (self.forces && is_edit).then_some(true));
         let started = Instant::now();
         let deadline = started + self.options.deadline + call.wait;
         let mut backoff = Backoff::default();

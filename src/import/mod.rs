@@ -24,6 +24,7 @@ mod account;
 mod eventbridge;
 mod field;
 mod kubernetes;
+pub mod manifests;
 mod on_calendar;
 mod systemd;
 mod tree;

@@ -1,6 +1,6 @@
 //! YAML and JSON as a tree that knows its lines.
 //!
-//! Callers: `kubernetes`, `eventbridge`. Invariants: plain scalars mean what they mean to `kubectl` (YAML 1.1: `no` is false,
+//! Callers: `kubernetes`, `eventbridge`, `manifests`. Invariants: for [`read`] plain scalars mean what they mean to `kubectl` (YAML 1.1: `no` is false,
 //! `0644` is octal); a name that stands twice is refused; depth and size are bounded, also through aliases.
 
 use std::collections::BTreeMap;
@@ -20,16 +20,17 @@ const COPIED_MAX: usize = 32 << 20;
 pub(super) struct Node {
     /// Where it begins; of a member, where its name stands.
     pub(super) line: usize,
-    last_line: usize,
+    pub(super) column: usize,
+    pub(super) last_line: usize,
     /// Empty unless it is a member of a map.
     pub(super) name: String,
-    shape: Shape,
+    pub(super) shape: Shape,
     /// Items of a list, or members of a map.
     pub(super) children: Vec<Node>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Shape {
+pub(super) enum Shape {
     Scalar(Value),
     List,
     Map,
@@ -131,27 +132,44 @@ type Reader = fn(&Node, &mut Account<'_>);
 
 /// Hands every object of a file to `object`: documents, JSON values one after the other, and the items of lists.
 pub(super) fn read(text: &str, account: &mut Account<'_>, object: Reader) {
+    match documents(text, plain) {
+        Ok(documents) => {
+            for document in documents.iter().filter(|d| !d.is_null()) {
+                visit(document, account, object);
+            }
+        }
+        Err(((line, _), mut reason)) => {
+            if text.contains("{{") {
+                reason
+                    .push_str("; if this is a template, import what it renders to (helm template)");
+            }
+            account.refuse_file((line, reason));
+        }
+    }
+}
+
+/// `plain` says what a scalar without quotes means. A mistake comes with its line and column.
+pub(super) fn documents(
+    text: &str,
+    plain: fn(&str) -> Value,
+) -> Result<Vec<Node>, ((usize, usize), String)> {
     let mut documents = Vec::new();
     let mut lines_before = 0;
     for piece in json_values(text).unwrap_or_else(|| vec![text.to_owned()]) {
         let mut builder = Builder {
             parser: Parser::new_from_str(&piece),
+            plain,
             lines_before,
+            column: 1,
             anchors: BTreeMap::new(),
             copied: 0,
         };
-        if let Err((line, mut reason)) = builder.documents(&mut documents) {
-            if text.contains("{{") {
-                reason
-                    .push_str("; if this is a template, import what it renders to (helm template)");
-            }
-            return account.refuse_file((line, reason));
+        if let Err((line, reason)) = builder.documents(&mut documents) {
+            return Err(((line, builder.column), reason));
         }
         lines_before += piece.matches('\n').count();
     }
-    for document in documents.iter().filter(|d| !d.is_null()) {
-        visit(document, account, object);
-    }
+    Ok(documents)
 }
 
 fn visit(node: &Node, account: &mut Account<'_>, object: Reader) {
@@ -199,7 +217,10 @@ fn with_plain_strings(mut json: &str) -> Option<String> {
 
 struct Builder<'a> {
     parser: Parser<'a, StrInput<'a>>,
+    plain: fn(&str) -> Value,
     lines_before: usize,
+    /// Of what was read last.
+    column: usize,
     anchors: BTreeMap<usize, Node>,
     copied: usize,
 }
@@ -210,6 +231,10 @@ impl<'a> Builder<'a> {
             .parser
             .next()
             .unwrap_or(Ok((Event::StreamEnd, Span::default())));
+        self.column = 1 + match &next {
+            Ok((_, span)) => span.start.col(),
+            Err(error) => error.marker().col(),
+        };
         next.map_err(|e| {
             (
                 self.lines_before + e.marker().line(),
@@ -232,7 +257,7 @@ impl<'a> Builder<'a> {
     fn node(&mut self, depth: usize) -> Result<Option<Node>, Objection> {
         let (event, span) = self.next()?;
         let line = self.lines_before + span.start.line();
-        let mut last_line = line;
+        let (mut last_line, column) = (line, self.column);
         let (shape, anchor, tag) = match event {
             Event::Scalar(text, style, anchor, tag) => {
                 last_line = self.lines_before + span.end.line();
@@ -243,11 +268,8 @@ impl<'a> Builder<'a> {
                     last_line = line.max(last_line - 1);
                 }
                 let is_plain = style == ScalarStyle::Plain && tag.is_none();
-                (
-                    Shape::Scalar(if is_plain { plain(&text) } else { json!(text) }),
-                    anchor,
-                    tag,
-                )
+                let read = if is_plain { self.plain } else { quoted };
+                (Shape::Scalar(read(&text)), anchor, tag)
             }
             Event::SequenceStart(anchor, tag) => (Shape::List, anchor, tag),
             Event::MappingStart(anchor, tag) => (Shape::Map, anchor, tag),
@@ -287,6 +309,7 @@ impl<'a> Builder<'a> {
             .fold(last_line, usize::max);
         let node = Node {
             line,
+            column,
             last_line,
             name: String::new(),
             shape,
@@ -321,7 +344,7 @@ impl<'a> Builder<'a> {
             value.name = name
                 .as_str()
                 .map_or_else(|| name.to_string(), str::to_owned);
-            value.line = key.line;
+            (value.line, value.column, self.column) = (key.line, key.column, key.column);
             *last_line = value.last_line.max(key.line);
             if value.name == "<<" {
                 // Parsers differ in whether a merge replaces what stands before it.
@@ -346,6 +369,10 @@ impl<'a> Builder<'a> {
         }
         Ok(own.into_values().collect())
     }
+}
+
+fn quoted(text: &str) -> Value {
+    text.into()
 }
 
 fn plain(text: &str) -> Value {

@@ -18,10 +18,12 @@ use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{
     AdminCommand, AdvanceRetention, AdvanceWatermarks, PauseScope, PutKey, SetPause,
 };
+use punctual_model::command::control::EndHolds;
 use punctual_model::due::{DueEntry, Level};
 use punctual_model::execution::{ExecutionState, FinalExecution};
 use punctual_model::policy::PauseInfo;
 use punctual_model::retention::RetentionClass;
+use punctual_state::control::Registry;
 use punctual_state::replica::Replica;
 use punctual_state::resident::Resident;
 use punctual_store::{Direction, Family, KeyRange, View, keys, value};
@@ -34,6 +36,9 @@ pub const RETENTION_EVERY: Millis = Millis::secs(60);
 const WATERMARK_STEP: Millis = Millis::secs(60);
 /// Keys whose parked work is promoted in one step.
 const PROMOTE_MAX: usize = 50;
+/// Holds of pruned resources that one sweep ends, and one command: each may take a hundred earlier definitions with it.
+const HOLDS_MAX: usize = 1_000;
+const HOLDS_AT_ONCE: usize = 8;
 /// Rows of history read in one step.
 const RETENTION_ROWS: usize = 5_000;
 /// Chosen ids forgotten by one command.
@@ -117,6 +122,14 @@ pub fn check_retention(
         retention: true,
         ..Swept::default()
     };
+    for names in Registry(view.as_ref())
+        .ended_holds(now, HOLDS_MAX)?
+        .chunks(HOLDS_AT_ONCE)
+    {
+        swept.commands.push(AdminCommand::EndHolds(EndHolds {
+            names: names.to_vec(),
+        }));
+    }
     let mut classes = Vec::new();
     let mut chosen = Vec::new();
     for class in RetentionClass::all() {

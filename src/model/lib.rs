@@ -21,6 +21,7 @@ pub mod almanac;
 pub mod brake;
 pub mod cluster;
 pub mod command;
+pub mod control;
 pub mod due;
 pub mod execution;
 pub mod feed;

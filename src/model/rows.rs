@@ -68,6 +68,10 @@ stored! {
     22, 1: crate::access::Token;
     23, 1: crate::operation::Operation;
     26, 1: crate::brake::Brake;
+    140, 1: crate::control::ControlState;
+    141, 1: crate::control::ResourceSpec;
+    142, 1: crate::control::ChangePlan;
+    143, 1: crate::control::PlanPart;
     530, 1: crate::history::DeadGroup;
 }
 

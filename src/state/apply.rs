@@ -6,6 +6,7 @@
 //! 2. An outcome under an idempotency key is stored in the entry that produced it, unless it is a refusal.
 
 use crate::context::Context;
+use crate::control::{edited_by, guarded};
 use crate::prefetch::{self, Rows};
 use crate::resident::Resident;
 use crate::tenant_deletion;
@@ -19,7 +20,9 @@ use punctual_model::command::{Batch, Command, Envelope, Idempotency};
     clippy::wildcard_imports,
     reason = "the table of commands names them all"
 )]
-use punctual_model::command::{admin::*, executions::*, leases::*, operations::*, schedules::*};
+use punctual_model::command::{
+    admin::*, control::*, executions::*, leases::*, operations::*, schedules::*,
+};
 use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Family, View, WriteBatch, keys};
@@ -121,7 +124,7 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
         command,
     ) {
         Some(refusal) => Ok(Outcome::Refused(refusal)),
-        None => command.apply(context).map(settle),
+        None => guarded(context, edited_by(&envelope.command), command).map(settle),
     };
     let Some(key) = envelope.idempotency else {
         return carry_out(context);

@@ -20,6 +20,7 @@ pub mod audit;
 pub mod backup;
 pub mod brakes;
 pub mod context;
+pub mod control;
 pub mod digest;
 pub mod feed;
 pub mod gates;

@@ -8,6 +8,7 @@
 
 use crate::apply::{Apply, Verdict};
 use crate::context::{Caller, Context};
+use crate::control::{edited_by_item, guarded};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::tenant_deletion;
@@ -253,7 +254,7 @@ struct Dealt {
 fn deal_with(context: &mut Context<'_>, items: &[OperationItem]) -> Result<Dealt, Fault> {
     let mut dealt = Dealt::default();
     for item in items {
-        match body(item).apply(context)? {
+        match guarded(context, edited_by_item(item), body(item))? {
             Ok(_) => dealt.done += 1,
             Err(refusal) if passes(&refusal) => {
                 dealt.waits_for = Some(refusal);

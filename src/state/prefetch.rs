@@ -27,6 +27,9 @@ pub(super) fn keys_of(state: &Resident, batch: &Batch) -> Vec<(Family, Vec<u8>)>
                 rows.add(Family::Keys, keys::idempotency(bucket, tenant, &key.hash));
             }
         }
+        if let Some(name) = crate::control::edited_by(&envelope.command) {
+            rows.add(Family::Live, keys::control::resource(&name));
+        }
         command.reads(&mut rows);
     }
     rows.keys

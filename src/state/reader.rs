@@ -93,6 +93,12 @@ impl<'a> Reader<'a> {
         token_of(&self.resident)
     }
 
+    /// Plans, managed resources and policies.
+    #[must_use]
+    pub fn registry(&self) -> crate::control::Registry<'_> {
+        crate::control::Registry(self.store)
+    }
+
     /// A schedule with its status.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ mod admin;
 mod almanac;
 mod attempts;
 mod brakes;
+mod control;
 mod dependencies;
 mod ends;
 mod executions;
@@ -38,6 +39,7 @@ use punctual_model::almanac::{Calendar, Zones};
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::AdminCommand;
+use punctual_model::command::control::ControlCommand;
 use punctual_model::command::executions::ExecutionCommand;
 use punctual_model::command::leases::LeaseCommand;
 use punctual_model::command::operations::OperationCommand;
@@ -141,6 +143,7 @@ struct Model {
     zones: Zones,
     open: Named<Open>,
     chosen: Named<Chosen>,
+    control: control::Control,
     history: BTreeMap<Vec<u8>, Record>,
     trails: trails::Trails,
     operations: BTreeMap<OperationId, Operation>,
@@ -188,6 +191,7 @@ impl Model {
             zones: Zones::default(),
             open: Named::new(),
             chosen: Named::new(),
+            control: control::Control::default(),
             history: BTreeMap::new(),
             trails: trails::Trails::default(),
             operations: BTreeMap::new(),
@@ -269,6 +273,11 @@ impl Model {
 
     fn command(&mut self, command: &Command) -> Answer {
         self.is_open_to(command)?;
+        self.unmanaged(control::edited(command))?;
+        self.unguarded(command)
+    }
+
+    fn unguarded(&mut self, command: &Command) -> Answer {
         match command {
             Command::Admin(command) => self.admin(command),
             Command::Schedule(command) => match command {
@@ -298,6 +307,7 @@ impl Model {
                 LeaseCommand::Expire(c) => Ok(self.expire(c)),
                 LeaseCommand::Revoke(c) => Ok(self.revoke(c)),
             },
+            Command::Control(command) => self.control(command),
             Command::Operation(command) => self.operate(command),
         }
     }
@@ -334,6 +344,7 @@ impl Model {
                     .get(&c.operation)
                     .map_or(0, |row| row.tenant.0);
             }
+            Command::Control(ControlCommand::Force(c)) => return self.scope(&c.write.command()),
             Command::Schedule(ScheduleCommand::Fire(c)) => return c.tenant.0,
             Command::Schedule(ScheduleCommand::Remove(c)) => return c.tenant.0,
             _ => return 0,

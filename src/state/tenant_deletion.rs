@@ -9,6 +9,7 @@
 
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
+use crate::control::Registry;
 use crate::history::{first_row, kept_range, past_its_tag};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
@@ -18,6 +19,7 @@ use punctual_base::ids::{OperationId, TenantId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::brake::BrakeScope;
 use punctual_model::command::admin::{AdminCommand, DeleteTenant, PauseScope};
+use punctual_model::command::control::{ControlCommand, ControlRefusal};
 use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::operations::{CreateOperation, OperationCommand};
 use punctual_model::command::outcome::{Effect, Outcome, Refusal, Written};
@@ -52,6 +54,9 @@ pub(crate) fn refusal(
     }
     let tenant = match command {
         Command::Operation(OperationCommand::Steer(_)) => return None,
+        Command::Control(ControlCommand::Force(force)) => {
+            return refusal(context, &force.write.command(), body);
+        }
         Command::Admin(AdminCommand::PutTenant(put)) => context.tenant(&put.tenant).ok(),
         Command::Admin(AdminCommand::SetPause(set)) => match &set.scope {
             PauseScope::Tenant(id) => context.tenant(id).ok(),
@@ -84,6 +89,9 @@ impl Apply for DeleteTenant {
         }
         if let Err(refusal) = checks::expect(self.expect, Some(row.revision)) {
             return Ok(Err(refusal));
+        }
+        if let Some(managed) = Registry(&context.txn).any_of(&self.tenant)? {
+            return Ok(Err(ControlRefusal::TenantManaged(managed).into()));
         }
         let used = context.state.usage.get(&no).copied().unwrap_or_default();
         let begun = operation(self, used.schedules.saturating_add(used.open)).apply(context)?;

@@ -13,6 +13,7 @@
 //! 5. No live entry lies below its watermark, and no watermark lies above log time.
 //! 6. The audit log matches its chain.
 
+mod control;
 mod executions;
 mod index;
 mod records;

@@ -5,6 +5,7 @@
 //! zero byte (no name holds one).
 
 mod almanac;
+pub mod control;
 mod trails;
 
 pub use {almanac::*, trails::*};

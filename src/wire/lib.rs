@@ -58,6 +58,8 @@ mod notify;
 mod operation;
 mod overview;
 mod page;
+mod plan;
+mod plan_policy;
 mod policy;
 mod preview;
 mod problem;
@@ -97,6 +99,14 @@ pub use operation::{
 };
 pub use overview::{Activity, Concern, ConcernObject, Overview, ScheduleDay, ScheduleDays};
 pub use page::{ItemStatus, Page, View};
+pub use plan::{
+    Attribution, ChildPlan, CreatePlan, CreateRollback, Manifest, Plan, PlanChange, PlanDecision,
+    PlanField, ResourceSpec,
+};
+pub use plan_policy::{
+    Approvers, ChangeWindow, PolicyFinding, PolicyRules, PolicyScope, PolicySpec, PolicyVersion,
+    TestPolicy, TestedPlan, TestedPlans,
+};
 pub use policy::{
     BufferDrop, CatchUp, MisfirePolicy, OnCompleted, Overlap, OverlapPolicy, Paused, Rate,
     RetryPolicy, Timeouts,
@@ -106,6 +116,9 @@ pub use preview::{
     RetryPreview, RetryPreviewResult, Upcoming, UpcomingOccurrences, ZoneChange,
 };
 pub use problem::{FieldError, Problem};
+pub use punctual_base::vocabulary::{
+    ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect,
+};
 pub use queue::{
     Backlog, KeyLimits, KindPause, Pause, Queue, QueueRetention, QueueStats, QueueStatus,
     TenantStats,

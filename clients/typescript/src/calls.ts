@@ -54,6 +54,20 @@ export interface AdvanceClock {
   until_idle?: boolean | null;
 }
 
+/** Who has to approve a plan. */
+export interface Approvers {
+  /** The plan's author may be one of them. */
+  allow_author?: boolean | null;
+  /** How many of them; left out: 1. */
+  count?: number | null;
+  /** From 1m to 7d. */
+  expires_after?: Span | null;
+  /** Globs of names of tokens; left out: every operator and admin. A minted token counts as the one that minted it. */
+  group?: string[] | null;
+  /** Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied. */
+  only_over_limits?: boolean | null;
+}
+
 /** One try under one lease. */
 export interface Attempt {
   /** Number of the attempt, from 1; a lease that spends none repeats it. */
@@ -90,6 +104,16 @@ export type AttemptOutcome =
   | "total_timeout"
   | "cancelled"
   | "revoked";
+
+/** Who did something. */
+export interface Attribution {
+  /** When. */
+  at: Instant;
+  /** Name of their token. */
+  by: string;
+  /** Why, in their words. */
+  reason: string | null;
+}
 
 /** The audit records of one log entry, as a link of the hash chain. */
 export interface AuditLink {
@@ -291,6 +315,29 @@ export type Cause =
   | "notification"
   | "dependency";
 
+/** What a plan does to one resource. */
+export type ChangeAction = "create" | "adopt" | "update" | "restore" | "delete" | "release";
+
+/** A recurring time in which changes may be applied. */
+export interface ChangeWindow {
+  /** When it opens. */
+  cron: string;
+  /** How long it stays open. */
+  duration: Span;
+  /** In which `cron` is read; left out: UTC. */
+  time_zone?: string | null;
+}
+
+/** Up to 1,000 changes of a larger plan. */
+export interface ChildPlan {
+  /** Those that are carried out. */
+  applied_count: number;
+  /** Changes in it. */
+  change_count: number;
+  /** SHA-256 of its changes; the parent's hash covers it. */
+  hash: string;
+}
+
 /** A wish for work. Only `worker_id` is required (and `queues`, where the path names none). */
 export interface Claim {
   /** Kinds that it has handlers for, at most 256; `null`: all. */
@@ -468,6 +515,36 @@ export interface CreateOperation {
   set?: ScheduleChanges | null;
   /** Tenant whose work is meant. */
   tenant?: string | null;
+}
+
+/** Asks what has to change so that a collection is as its manifests say. */
+export interface CreatePlan {
+  /** Take over objects that exist and are not managed. */
+  adopt?: boolean | null;
+  /** Prune even without manifests, or more than half of the collection. */
+  allow_mass_prune?: boolean | null;
+  /** Name of the set of manifests. A resource belongs to one collection. */
+  collection: string;
+  /** From 1m to 30d. */
+  hold?: Span | null;
+  /** In any order. Default: `[]`. */
+  manifests?: Manifest[];
+  /** Delete the resources of the collection that have no manifest. */
+  prune?: boolean | null;
+  /** Where the manifests came from, such as a commit. Not part of the hash. */
+  source_ref?: string | null;
+  /** Allow what was rolled back. */
+  unpin?: boolean | null;
+}
+
+/** Asks for a plan that goes back: exactly one of `plan` and `resource`. */
+export interface CreateRollback {
+  /** Id or hash of the plan whose applied changes are undone. */
+  plan?: string | null;
+  /** One resource, such as `Schedule/billing/close-day`. */
+  resource?: string | null;
+  /** The version of `resource` to go back to; left out: the previous one. */
+  version?: number | null;
 }
 
 /** Body of `POST /v1/tokens` and of `:mint`. */
@@ -1072,6 +1149,28 @@ export type LostReason =
   | "succeeded"
   | "unknown";
 
+/** What one object should be. */
+export interface Manifest {
+  /** A name by which policies select it, such as `prod`. */
+  class?: string | null;
+  /** It is changed only if it has this version; 0: only if it is not managed yet. */
+  expected_version?: number | null;
+  /** What it describes. */
+  kind: ResourceKind | null;
+  /** `tenant/name` for a schedule or a calendar. */
+  name: string;
+  /** A prune stops managing it instead of deleting it. */
+  orphan?: boolean | null;
+  /** A prune leaves it as it is. */
+  protect?: boolean | null;
+  /** Where it runs. This version has only `native`, the default. */
+  provider?: string | null;
+  /** Another name by which policies select it. */
+  region?: string | null;
+  /** The body of the object's `PUT`, or a `PolicySpec`. */
+  spec?: Json;
+}
+
 /** A node of the cluster. */
 export interface Member {
   /** Base URL of its API. */
@@ -1416,6 +1515,94 @@ export interface Paused {
   until: Instant | null;
 }
 
+/** A frozen list of changes. */
+export interface Plan {
+  /** Changes that are carried out. */
+  applied_count: number;
+  /** The latest approval of each approver. */
+  approvals: Attribution[];
+  /** Who planned it first. */
+  author: Attribution;
+  /** Changes in all. */
+  change_count: number;
+  /** Only in the answer that creates it: the first page of its changes. */
+  changes: PlanChange[];
+  /** Of a plan with more than 1,000 changes. They share its approvals, and are applied in order. */
+  children: ChildPlan[];
+  /** Whose resources it changes. */
+  collection: string;
+  /** Changes by action. */
+  counts: Record<string, number>;
+  /** That status in a sentence, with what to do. */
+  detail: string;
+  /** It cannot be applied from then on. */
+  expires_at: Instant;
+  /** What policies say of it, the gravest first. */
+  findings: PolicyFinding[];
+  /** How long its deletions are held. */
+  hold: Span;
+  /** Only in that answer: the first 1,000 resources that have no manifest and stay, being protected or not pruned. */
+  kept: string[];
+  /** SHA-256 of what it does. */
+  plan_hash: string;
+  /** The first 16 digits of its hash. */
+  plan_id: string;
+  /** Version of the set of policies by which it was evaluated. */
+  policy_version: number;
+  /** Who ended it. */
+  rejected: Attribution | null;
+  /** Where the manifests came from. */
+  source_ref: string | null;
+  /** Where it stands, by its latest evaluation. */
+  status: PlanStatus;
+}
+
+/** What a plan does to one resource. */
+export interface PlanChange {
+  /** What is done. */
+  action: ChangeAction;
+  /** The version that it was planned from; 0: none. */
+  base_version: number;
+  /** What differs. */
+  fields: PlanField[];
+  /** Kind and name, such as `Schedule/billing/close-day`. */
+  resource: string;
+}
+
+/** Body of an approval, a rejection or an apply. */
+export interface PlanDecision {
+  /** The whole hash of the plan that was reviewed. */
+  plan_hash: string;
+  /** Why, for the audit log. */
+  reason?: string | null;
+}
+
+/** One field that a plan changes. */
+export interface PlanField {
+  /** Its new value; `null`: the default. */
+  after: Json;
+  /** Its old value; `null`: the default. */
+  before: Json;
+  /** Both are left out, because the token does not see payloads. */
+  hidden: boolean;
+  /** Its place in the manifest, such as `spec.rule.cron`. */
+  path: string;
+}
+
+/** Where a plan stands. */
+export type PlanStatus =
+  | "draft"
+  | "empty"
+  | "denied"
+  | "awaiting_approval"
+  | "awaiting_window"
+  | "approved"
+  | "applying"
+  | "succeeded"
+  | "stale"
+  | "expired"
+  | "rejected";
+
 /** One occurrence of a stored schedule. */
 export interface PlannedOccurrence {
   /** Nominal time plus jitter. */
@@ -1424,6 +1611,103 @@ export interface PlannedOccurrence {
   local: string;
   /** The instant that the calendar gives. */
   nominal_at: Instant;
+}
+
+/** What one rule says of a plan. */
+export interface PolicyFinding {
+  /** What is wrong. */
+  detail: string;
+  /** What it means for the plan. */
+  effect: RuleEffect;
+  /** Name of the policy. */
+  policy_id: string;
+  /** `null`: the plan as a whole. */
+  resource: string | null;
+  /** A field of `PolicyRules`, or `engine_error`. */
+  rule: string;
+  /** It is recorded and not enforced. */
+  shadow: boolean;
+  /** Its version. */
+  version: number;
+}
+
+/** What must be true of the changes in scope. */
+export interface PolicyRules {
+  /** Globs, one of which `payload.shell`, `payload.argv` (joined by blanks) or `http.url` must match. */
+  allowed_commands?: string[] | null;
+  /** Globs, one of which the manifest's `name` must match. */
+  allowed_names?: string[] | null;
+  /** Globs, one of which the provider must match. */
+  allowed_providers?: string[] | null;
+  /** Who has to approve. */
+  approvers?: Approvers | null;
+  /** Globs that none of these may match. */
+  denied_commands?: string[] | null;
+  /** Most changes of one plan. */
+  max_changes?: number | null;
+  /** Most deletions and releases of one plan. */
+  max_deletes?: number | null;
+  /** Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more. */
+  max_percent?: number | null;
+  /** Most resources in scope that one collection may have. */
+  max_resources?: number | null;
+  /** From 1s to 3650d. */
+  min_interval?: Span | null;
+  /** Fields that must be set to something other than their default, such as `spec.labels.team`. */
+  require?: string[] | null;
+  /** Changes are applied only while one of them is open. */
+  windows?: ChangeWindow[] | null;
+}
+
+/** A change is in scope if every selector matches the resource, before or after the change. */
+export interface PolicyScope {
+  /** What the change does. */
+  actions?: ChangeAction[] | null;
+  /** Globs of a manifest's `class`. */
+  classes?: string[] | null;
+  /** Globs of collections. */
+  collections?: string[] | null;
+  /** Kinds of manifests. */
+  kinds?: ResourceKind[] | null;
+  /** Labels of a schedule, each with a glob of its value. */
+  labels?: Record<string, string> | null;
+  /** Globs of a manifest's `provider`. */
+  providers?: string[] | null;
+  /** Globs of a manifest's `region`. */
+  regions?: string[] | null;
+  /** Globs of tenants. Queues and policies have none. */
+  tenants?: string[] | null;
+}
+
+/** The `spec` of a manifest of kind `Policy`. */
+export interface PolicySpec {
+  /** Until then the previous version holds; left out: it takes effect at once. */
+  effective_at?: Instant | null;
+  /** What must be true of them. */
+  rules?: PolicyRules | null;
+  /** The changes that it is about; left out: all. */
+  scope?: PolicyScope | null;
+  /** Left out: `active`. */
+  status?: PolicyStatus | null;
+}
+
+/** Whether a policy counts. */
+export type PolicyStatus = "draft" | "shadow" | "active" | "retired";
+
+/** A version of a policy that is in effect, or will be. */
+export interface PolicyVersion {
+  /** When it took effect, or will. */
+  effective_at: Instant;
+  /** The `name` of its manifest. */
+  policy_id: string;
+  /** What must be true of them. */
+  rules: PolicyRules;
+  /** The changes that it is about. */
+  scope: PolicyScope;
+  /** Also `retired` when a later version has taken effect. */
+  status: PolicyStatus;
+  /** The version of its resource. */
+  version: number;
 }
 
 /** Body of `schedules:preview`: a rule whose times are wanted. */
@@ -1730,6 +2014,39 @@ export interface Reschedule {
   reason?: string | null;
 }
 
+/** What a manifest describes. A kind depends only on those before it. */
+export type ResourceKind = "Tenant" | "Queue" | "Calendar" | "Schedule" | "Policy";
+
+/** One version of a managed resource. */
+export interface ResourceSpec {
+  /** The collection that manages it. */
+  collection: string;
+  /** Its manifest, without defaults. `spec` is `null` for a schedule if the token does not see payloads. */
+  desired_state: Manifest;
+  /** The first forced edit of this version; `null`: there was none. */
+  drift: Attribution | null;
+  /** It was pruned, and is deleted then. */
+  held_until: Instant | null;
+  /** Hashes that were rolled back; `deleted` for a deletion. */
+  pinned: string[];
+  /** The plan that wrote this version. */
+  plan_id: string;
+  /** Version of the set of policies that allowed it. */
+  policy_version: number;
+  /** Kind and name, such as `Schedule/billing/close-day`. */
+  resource: string;
+  /** Never used again. */
+  resource_id: string;
+  /** SHA-256 of `desired_state`. */
+  spec_hash: string;
+  /** Its owner; `null` for queues and policies. */
+  tenant: string | null;
+  /** Who applied it. */
+  updated: Attribution;
+  /** Changes by plans, from 1. */
+  version: number;
+}
+
 /** Answer of `:resume`: what became of the times of the pause. */
 export interface ResumeResult {
   /** Executions created for the pause (with `dry_run`: that would be). */
@@ -1883,6 +2200,9 @@ export interface Rule {
   /** IANA name of the zone in which the rule is read, such as `Europe/Berlin`. */
   time_zone?: string | null;
 }
+
+/** What a rule means for a plan, the gravest first. */
+export type RuleEffect = "deny" | "wait" | "approval";
 
 /** How the executions in `after` must end. */
 export type RunIf = "succeeded" | "failed" | "ended";
@@ -2236,6 +2556,30 @@ export interface TenantUsage {
   schedules_max: number | null;
   /** Name of the tenant. */
   tenant: string;
+}
+
+/** Asks what a policy would have said of the latest plans. */
+export interface TestPolicy {
+  /** How many plans; left out: 20. */
+  last?: number | null;
+  /** It is taken as active, whatever its status. Default: `{}`. */
+  spec?: PolicySpec;
+}
+
+/** What a policy would have said of one plan. */
+export interface TestedPlan {
+  /** Whose resources it changes. */
+  collection: string;
+  /** The gravest first; none: it would have passed. */
+  findings: PolicyFinding[];
+  /** Which. */
+  plan_id: string;
+}
+
+/** Answer of a test of a policy. */
+export interface TestedPlans {
+  /** Newest first. */
+  plans: TestedPlan[];
 }
 
 /** Bounds on how long an execution may take; the first one reached decides. `null`: no bound. */
@@ -2817,6 +3161,118 @@ export abstract class Calls {
     return this.call("GET", "/v1/overview");
   }
 
+  /** Lists plans, newest first. */
+  listPlans(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+      collection?: string | null;
+    } = {},
+  ): Promise<Page<Plan>> {
+    return this.call("GET", "/v1/plans", { query: options });
+  }
+
+  /** Computes the changes from a collection to its manifests, and what policies say of them. */
+  createPlan(body: CreatePlan, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<Plan> {
+    return this.call("POST", "/v1/plans", { body, query: options });
+  }
+
+  /** Reads a plan by its id or hash. */
+  getPlan(
+    plan: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Plan> {
+    return this.call("GET", `/v1/plans/${part(plan)}`, { query: options });
+  }
+
+  /** Lists the changes of a plan, in the order in which they are applied. */
+  listPlanChanges(
+    plan: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<PlanChange>> {
+    return this.call("GET", `/v1/plans/${part(plan)}/changes`, { query: options });
+  }
+
+  /** Applies changes for up to five seconds; call it again while the status is `applying`. */
+  applyPlan(
+    plan: string,
+    body: PlanDecision,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<Plan> {
+    return this.call("POST", `/v1/plans/${part(plan)}:apply`, { body, query: options });
+  }
+
+  /** Adds the caller's approval of the plan's hash. */
+  approvePlan(
+    plan: string,
+    body: PlanDecision,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<Plan> {
+    return this.call("POST", `/v1/plans/${part(plan)}:approve`, { body, query: options });
+  }
+
+  /** Ends a plan; what is applied of it stays. */
+  rejectPlan(
+    plan: string,
+    body: PlanDecision,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<Plan> {
+    return this.call("POST", `/v1/plans/${part(plan)}:reject`, { body, query: options });
+  }
+
+  /** Makes a plan that goes back to earlier versions, and pins those that it replaces. */
+  createRollback(
+    body: CreateRollback,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<Plan> {
+    return this.call("POST", "/v1/plans:rollback", { body, query: options });
+  }
+
+  /** Lists policies, with versions that take effect later. */
+  listPolicies(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<PolicyVersion>> {
+    return this.call("GET", "/v1/policies", { query: options });
+  }
+
+  /** Says what a policy would have said of the latest plans; stores nothing. */
+  testPolicy(
+    body: TestPolicy,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<TestedPlans> {
+    return this.call("POST", "/v1/policies:test", { body, query: options });
+  }
+
   /** Lists queues by name. */
   listQueues(
     options: {
@@ -2835,6 +3291,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
     } = {},
@@ -2865,6 +3322,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
       if_none_match?: string;
@@ -2964,6 +3422,43 @@ export abstract class Calls {
     );
   }
 
+  /** Lists what manifests manage, by kind and name. */
+  listResources(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+      collection?: string | null;
+    } = {},
+  ): Promise<Page<ResourceSpec>> {
+    return this.call("GET", "/v1/resources", { query: options });
+  }
+
+  /** Reads a managed resource, such as `Queue%2Fmail`. */
+  getResource(
+    resource: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<ResourceSpec> {
+    return this.call("GET", `/v1/resources/${part(resource)}`, { query: options });
+  }
+
+  /** Lists the kept versions of a resource, newest first. */
+  listResourceVersions(
+    resource: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<ResourceSpec>> {
+    return this.call("GET", `/v1/resources/${part(resource)}/history`, { query: options });
+  }
+
   /** Delays of a retry policy. */
   previewRetries(body: RetryPreview): Promise<RetryPreviewResult> {
     return this.call("POST", "/v1/retries:preview", { body });
@@ -3023,6 +3518,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
       if_none_match?: string;
@@ -3056,6 +3552,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
     } = {},
@@ -3089,6 +3586,7 @@ export abstract class Calls {
       dry_run?: boolean | null;
       reason?: string | null;
       cursor?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
       if_none_match?: string;
@@ -3456,6 +3954,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
     } = {},
@@ -3490,6 +3989,7 @@ export abstract class Calls {
       reason?: string | null;
       pending?: "keep" | "drop" | null;
       payload?: "merge" | "replace" | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
     } = {},
@@ -3511,6 +4011,7 @@ export abstract class Calls {
       dry_run?: boolean | null;
       reason?: string | null;
       pending?: "keep" | "drop" | null;
+      force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
       if_none_match?: string;

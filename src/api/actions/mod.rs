@@ -176,7 +176,7 @@ impl Api {
         purpose: &Purpose,
         command: Command,
     ) -> Result<Result<Done, Refusal>, Error> {
-        let envelope = self.envelope(call, purpose, command);
+        let envelope = self.envelope(call, purpose, crate::control::forced(call, command)?);
         let answer = self.carry_all(call, vec![envelope]).await?.pop();
         if let Some(Err(Refusal::IdempotencyConflict)) = answer {
             // Apply only says that there is one. What is stored tells more, under the tenant or under none.

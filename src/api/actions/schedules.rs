@@ -81,7 +81,7 @@ impl Api {
 
     /// Whether something is due that must be decided before the schedule changes. Nobody decides anything on the copy of a
     /// dry run: there it stays due, and what is planned begins after it all the same.
-    pub(super) fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
+    pub(crate) fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
         call.rehearsal.is_none() && status.next.is_some_and(|next| next.due_at <= now)
     }
 
@@ -111,7 +111,7 @@ impl Api {
     }
 
     /// Validates and plans a put. `None`: something of the present schedule is due and must be decided first.
-    pub(super) fn plan_put(&self, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
+    pub(crate) fn plan_put(&self, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
         let (no, present) = self.present(call, &put.tenant, &put.id)?;
         if let Some((row, _)) = &present
             && !call.rights.reaches_work_in(&self.state(call), row.queue)

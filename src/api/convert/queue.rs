@@ -56,9 +56,21 @@ pub fn queue_spec(issues: &mut Issues, wire: wire::Queue, id: &QueueId) -> Queue
 /// Towards answers.
 #[must_use]
 pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> wire::Queue {
-    let spec = &row.spec;
     wire::Queue {
         queue: Some(row.id.to_string()),
+        revision: Some(row.revision.to_string()),
+        status: Some(wire::QueueStatus {
+            paused: row.paused.as_ref().map(paused),
+            created_at: Some(row.created_at.into()),
+            backlog,
+        }),
+        ..queue_spec_out(&row.spec)
+    }
+}
+
+/// What a person defined.
+pub(crate) fn queue_spec_out(spec: &QueueSpec) -> wire::Queue {
+    wire::Queue {
         max_pending: spec.max_pending,
         max_leased: spec.max_leased,
         rate: spec.rate.as_ref().map(policy::rate_out),
@@ -74,12 +86,7 @@ pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> wire::Queue {
             .as_ref()
             .map(|set| set.iter().map(ToString::to_string).collect()),
         retention: Some(retention_out(spec.retention)),
-        revision: Some(row.revision.to_string()),
-        status: Some(wire::QueueStatus {
-            paused: row.paused.as_ref().map(paused),
-            created_at: Some(row.created_at.into()),
-            backlog,
-        }),
+        ..wire::Queue::default()
     }
 }
 
@@ -147,18 +154,26 @@ pub fn tenant_spec(issues: &mut Issues, wire: &wire::Tenant, id: &TenantId) -> T
 pub fn tenant_out(row: &Tenant) -> wire::Tenant {
     wire::Tenant {
         tenant: Some(row.id.to_string()),
-        weight: Some(row.spec.weight),
-        max_leased: row.spec.max_leased,
-        rate: row.spec.rate.as_ref().map(policy::rate_out),
-        schedules_max: row.spec.schedules_max,
-        open_executions_max: row.spec.open_executions_max,
-        retention: row.spec.retention.map(retention_out),
         revision: Some(row.revision.to_string()),
         status: Some(wire::TenantStatus {
             deletion: row.deletion.map(|id| id.to_string()),
             paused: row.paused.as_ref().map(paused),
             created_at: Some(row.created_at.into()),
         }),
+        ..tenant_spec_out(&row.spec)
+    }
+}
+
+/// What a person defined.
+pub(crate) fn tenant_spec_out(spec: &TenantSpec) -> wire::Tenant {
+    wire::Tenant {
+        weight: Some(spec.weight),
+        max_leased: spec.max_leased,
+        rate: spec.rate.as_ref().map(policy::rate_out),
+        schedules_max: spec.schedules_max,
+        open_executions_max: spec.open_executions_max,
+        retention: spec.retention.map(retention_out),
+        ..wire::Tenant::default()
     }
 }
 

@@ -239,7 +239,15 @@ fn definition_out(
     queue: String,
     is_basic: bool,
 ) -> wire::Schedule {
-    let spec = &row.spec;
+    wire::Schedule {
+        schedule_id: Some(row.id.to_string()),
+        tenant: Some(tenant.to_string()),
+        ..spec_out(&row.spec, queue, is_basic)
+    }
+}
+
+/// The same without its name.
+pub(crate) fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wire::Schedule {
     let template = &spec.template;
     let http = http_call::shown(template);
     let mut requires = template.requires.clone();
@@ -250,8 +258,6 @@ fn definition_out(
     let told = told.map(|notify| notify::shown(notify, is_basic));
     let is_plain = http.is_none() && !is_basic;
     wire::Schedule {
-        schedule_id: Some(row.id.to_string()),
-        tenant: Some(tenant.to_string()),
         description: Some(spec.description.clone()),
         kind: Some(template.kind.to_string()),
         queue: Some(queue),

@@ -62,7 +62,7 @@ fn name(call: &Call) -> Result<CalendarId, Error> {
         .map_err(|e| no_name("calendar", Code::InvalidParameter, &e))
 }
 
-fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
+pub(crate) fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
     let (mut issues, root) = (Issues::default(), At::Root);
     same_as_path(
         &mut issues,
@@ -108,6 +108,19 @@ fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
     issues.finish_with(Some(spec))
 }
 
+/// What a person defined.
+pub(crate) fn spec_out(spec: &CalendarSpec) -> wire::Calendar {
+    let texts = |dates: &[CivilDate]| Some(dates.iter().map(ToString::to_string).collect());
+    wire::Calendar {
+        description: Some(spec.description.clone()),
+        exclude_rules: Some(spec.exclude_rules.clone()),
+        include_rules: Some(spec.include_rules.clone()),
+        exclude_dates: texts(&spec.exclude_dates),
+        include_dates: texts(&spec.include_dates),
+        ..wire::Calendar::default()
+    }
+}
+
 /// A definition with what has to be read for it; written out after the memory is let go.
 struct Found {
     id: CalendarId,
@@ -146,18 +159,12 @@ impl Found {
     }
 
     fn shown(self, call: &Call) -> wire::Calendar {
-        let spec = &self.version.spec;
-        let texts = |dates: &[CivilDate]| Some(dates.iter().map(ToString::to_string).collect());
         wire::Calendar {
             calendar: Some(self.id.to_string()),
-            description: Some(spec.description.clone()),
-            exclude_rules: Some(spec.exclude_rules.clone()),
-            include_rules: Some(spec.include_rules.clone()),
-            exclude_dates: texts(&spec.exclude_dates),
-            include_dates: texts(&spec.include_dates),
             generation: Some(self.version.generation),
             revision: call.told(self.version.revision),
             status: Some(self.status),
+            ..spec_out(&self.version.spec)
         }
     }
 }

@@ -3,7 +3,7 @@
 pub mod audit;
 pub mod backup;
 mod brakes;
-mod calendars;
+pub(crate) mod calendars;
 pub mod cluster;
 mod dev_clock;
 pub mod executions;
@@ -16,7 +16,9 @@ mod moves;
 pub mod operations;
 mod overview;
 mod pauses;
+mod plans;
 pub mod queues;
+mod resources;
 pub mod schedules;
 pub mod system;
 mod tenant_deletion;
@@ -45,6 +47,8 @@ pub fn all() -> Vec<Route> {
     let mut rows = needing(Right::Produce, schedules::routes());
     rows.extend(needing(Right::Produce, executions::routes()));
     rows.extend(needing(Right::Produce, operations::routes()));
+    rows.extend(plans::routes());
+    rows.extend(resources::routes());
     rows.extend(explain::routes());
     rows.extend(needing(Right::Operate, calendars::routes()));
     rows.extend(tzdata::routes());
@@ -63,7 +67,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(cluster::routes());
     rows.extend(backup::routes());
     rows.extend(system::routes());
-    rows
+    rows.into_iter().map(plans::with_force).collect()
 }
 
 /// The rows of one area, with what those ask that say nothing themselves.

@@ -10,6 +10,7 @@ impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         let (code, detail) = match refusal {
             Refusal::NotInOffice => (Code::NoLeader, "leadership changed; nothing was done"),
+            Refusal::Control(refusal) => return refusal.into(),
             Refusal::Superseded => return contended(),
             Refusal::RevisionMismatch { current } => return changed(current),
             Refusal::AlreadyExists { revision } => return exists(revision),
@@ -18,11 +19,7 @@ impl From<Refusal> for Error {
             Refusal::UniqueKeyHeld { holder } => {
                 return blocked(Code::UniqueKeyHeld, &holder, "holds the unique key");
             }
-            Refusal::Overlap { blocker } => {
-                let detail = "is open, and the schedule's overlap policy lets nothing run beside it; a trigger may say \
-                    \"overlap\": \"allow\"";
-                return blocked(Code::Overlap, &blocker, detail);
-            }
+            Refusal::Overlap { blocker } => return overlaps(&blocker),
             Refusal::QuotaExceeded {
                 quota,
                 limit,
@@ -89,6 +86,12 @@ fn exists(revision: Revision) -> Error {
 fn unknown_dependency(id: &ExecutionId) -> Error {
     let why = "of \"after\" does not exist, or is no longer kept; submit it first";
     blocked(Code::DependencyNotFound, id, why)
+}
+
+fn overlaps(blocker: &ExecutionId) -> Error {
+    let detail = "is open, and the schedule's overlap policy lets nothing run beside it; a trigger may say \
+        \"overlap\": \"allow\"";
+    blocked(Code::Overlap, blocker, detail)
 }
 
 fn unmet(id: &ExecutionId) -> Error {
@@ -163,6 +166,8 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         | Quota::Queues
         | Quota::Calendars
         | Quota::Keys
+        | Quota::Resources
+        | Quota::Policies
         | Quota::PausedKinds
         | Quota::Tokens
         | Quota::Brakes => (Code::QuotaReached, "cluster"),

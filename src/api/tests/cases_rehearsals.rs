@@ -128,6 +128,27 @@ const EVERY: &[(&str, &str, &str)] = &[
     ("POST", "/v1/operations/{operation}:pause", ""),
     ("POST", "/v1/operations/{operation}:resume", ""),
     ("POST", "/v1/operations/{operation}:abort", ""),
+    (
+        "POST",
+        "/v1/plans",
+        r#"{"collection":"c","manifests":[{"kind":"Queue","name":"managed"}]}"#,
+    ),
+    (
+        "POST",
+        "/v1/plans/{plan}:approve",
+        r#"{"plan_hash":"{plan}"}"#,
+    ),
+    (
+        "POST",
+        "/v1/plans/{plan}:apply",
+        r#"{"plan_hash":"{plan}"}"#,
+    ),
+    ("POST", "/v1/plans:rollback", r#"{"plan":"{plan}"}"#),
+    (
+        "POST",
+        "/v1/plans/{plan}:reject",
+        r#"{"plan_hash":"{plan}"}"#,
+    ),
     ("PUT", "/v1/queues/unused", "{}"),
     ("DELETE", "/v1/queues/unused", ""),
     ("PUT", "/v1/feed", "{}"),
@@ -184,6 +205,7 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
     let may_change = |route: &&Route| {
         route.method != "GET"
             && route.right() != Right::Read
+            && route.id != "testPolicy"
             && !route.pattern.ends_with(":preview")
     };
     let dry = routes
@@ -191,9 +213,14 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
         .filter(may_change)
         .filter(|route| UNCOMPARED.iter().all(|(id, ..)| *id != route.id));
     let mut left: BTreeSet<&str> = dry.map(|route| route.id).collect();
+    let mut plan = String::new();
     let mut operation = String::new();
     for (method, target, body) in EVERY {
         let target = &target.replace("{operation}", &operation);
+        let (target, body) = (
+            &target.replace("{plan}", &plan),
+            &body.replace("{plan}", &plan),
+        );
         let Matched::Route(route, _) = routes.find(method, target) else {
             panic!("{method} {target} is no call");
         };
@@ -217,6 +244,7 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
         if let Some(name) = real.body["operation"].as_str() {
             operation = name.to_owned();
         }
+        plan = real.body["plan_hash"].as_str().unwrap_or_default().into();
         comparable(&mut dry.body);
         comparable(&mut real.body);
         assert_eq!(dry.body, real.body, "{name}");

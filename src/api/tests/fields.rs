@@ -39,6 +39,10 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         r#"{"action":"replay","filter":{}}"#,
         "",
     ),
+    ("CreatePlan", "/v1/plans", "{}", ""),
+    ("TestPolicy", TEST, "{}", ""),
+    ("PolicyRules", TEST, RULES, "/spec/rules"),
+    ("Approvers", TEST, RULES, "/spec/rules/approvers"),
     ("CreateToken", "/v1/tokens", "{}", ""),
     (
         "DiscardDeadLetters",
@@ -166,12 +170,16 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
     ("Timeouts", SCHEDULES, r#"{"timeouts":{}}"#, "/timeouts"),
     ("Unique", EXECUTIONS, r#"{"unique":{}}"#, "/unique"),
 ];
+const TEST: &str = "/v1/policies:test";
+const RULES: &str = r#"{"spec":{"rules":{"approvers":{}}}}"#;
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
 /// Numbers of requests that name something instead of measuring it.
 const UNBOUNDED: &[(&str, &str)] = &[
     ("AddMember", "node"),
+    ("CreateRollback", "version"),
+    ("Manifest", "expected_version"),
     ("RevokeItem", "fencing_token"),
     ("TransferLeadership", "to"),
 ];

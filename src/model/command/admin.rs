@@ -43,6 +43,8 @@ pub enum AdminCommand {
     PutSettings(PutSettings),
     /// Lets the cluster use what newer versions brought.
     RaiseLevel(RaiseLevel),
+    /// Makes deletions by plans final.
+    EndHolds(super::control::EndHolds),
     /// Creates a token, or gives it another secret.
     PutToken(PutToken),
     /// Ends a token and those that it minted.

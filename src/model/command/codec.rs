@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::command::{Actor, Batch, Command, Envelope, Idempotency};
 #[allow(clippy::wildcard_imports, reason = "the table names them all")]
-use crate::command::{admin::*, executions::*, leases::*, operations::*, schedules::*};
+use crate::command::{admin::*, control::*, executions::*, leases::*, operations::*, schedules::*};
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::record::{self, Format};
@@ -250,6 +250,12 @@ macro_rules! commands {
             61, 1: Lease(LeaseCommand::Report(ReportLeases)), |c| c.items.len();
             62, 1: Lease(LeaseCommand::Expire(ExpireLeases)), |c| c.items.len();
             63, 1: Lease(LeaseCommand::Revoke(RevokeLeases)), |c| c.items.len();
+            140, 1: Control(ControlCommand::PutPlan(PutPlan)), |_| 100;
+            141, 1: Control(ControlCommand::PutPart(PutPlanPart)), |_| 10;
+            142, 1: Control(ControlCommand::Review(ReviewPlan)), |_| 1;
+            143, 1: Control(ControlCommand::Step(StepPlan)), |c| 1 + 2 * c.items.len();
+            144, 1: Control(ControlCommand::Force(ForceWrite)), |_| 1;
+            145, 1: Admin(AdminCommand::EndHolds(EndHolds)), |c| 1 + 2 * c.names.len();
             80, 1: Operation(OperationCommand::Create(CreateOperation)), |_| 1;
             81, 1: Operation(OperationCommand::Steer(SteerOperation)), |_| 1;
             82, 1: Operation(OperationCommand::Step(StepOperation)), |c| 1 + c.items.len();

@@ -10,6 +10,7 @@
 
 pub mod admin;
 pub mod codec;
+pub mod control;
 pub mod executions;
 pub mod leases;
 pub mod operations;
@@ -81,6 +82,8 @@ pub enum Command {
     Admin(admin::AdminCommand),
     /// See [`schedules`].
     Schedule(schedules::ScheduleCommand),
+    /// See [`control`].
+    Control(control::ControlCommand),
     /// See [`executions`].
     Execution(executions::ExecutionCommand),
     /// See [`leases`].

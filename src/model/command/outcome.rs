@@ -280,6 +280,8 @@ pub enum Refusal {
         /// So many.
         schedules: u64,
     },
+    /// It is about a plan or a managed object.
+    Control(super::control::ControlRefusal),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -310,6 +312,10 @@ pub enum Quota {
     Calendars,
     /// Calendars of a tenant.
     TenantCalendars,
+    /// Managed resources in the cluster.
+    Resources,
+    /// Policies in the cluster.
+    Policies,
 }
 
 impl Quota {
@@ -325,6 +331,8 @@ impl Quota {
             Self::Queues => "queues_max",
             Self::Keys => "keys_max",
             Self::PausedKinds => "paused_kinds_max",
+            Self::Resources => "resources_max",
+            Self::Policies => "policies_max",
             Self::Tokens => "tokens_max",
             Self::Operations => "operations_max",
             Self::Dependents => "dependents_max",

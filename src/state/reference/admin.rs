@@ -51,6 +51,7 @@ impl Model {
             AdminCommand::PutBrake(c) => self.put_brake(c),
             AdminCommand::SetPause(c) => self.set_pause(c),
             AdminCommand::PutSettings(c) => self.put_settings(c),
+            AdminCommand::EndHolds(c) => Ok(self.end_holds(c)),
             AdminCommand::PutToken(c) => self.put_token(c),
             AdminCommand::RevokeToken(c) => self.revoke_token(&c.token),
             AdminCommand::NoteAccess(c) => Ok(self.note_access(c)),

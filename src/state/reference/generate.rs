@@ -16,6 +16,7 @@ use punctual_model::queue::{QueueOrder, QueueRetention, QueueSpec};
 use punctual_model::tenant::TenantSpec;
 
 mod clocks;
+pub(super) mod control;
 mod operations;
 mod schedules;
 pub(super) mod tenants;

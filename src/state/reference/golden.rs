@@ -25,6 +25,7 @@ use punctual_model::cluster::AppliedRow;
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
 use punctual_model::command::{Batch, Command, codec};
+use punctual_model::control::{ChangePlan, ControlState, PlanPart, ResourceSpec};
 use punctual_model::execution::{Execution, FinalExecution};
 use punctual_model::feed::{FeedRow, FeedState};
 use punctual_model::history::{
@@ -98,6 +99,7 @@ macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
             FeedState FeedRow ChainPoint AuditLink DeletedTenant
+            ControlState ResourceSpec ChangePlan PlanPart
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
             ChosenId UniqueHolder DeletedQueue Brake Token DeadGroup Operation)
     };
@@ -169,6 +171,16 @@ impl Collected {
     }
 }
 
+/// Seeds of histories with plans, which have a generator of their own.
+const WITH_PLANS: std::ops::Range<u64> = 1_000..1_020;
+
+fn next_batch(seed: u64, model: &Model, dice: &mut Dice) -> Batch {
+    match WITH_PLANS.contains(&seed) {
+        true => generate::control::batch(model, dice),
+        false => generate::batch(model, dice),
+    }
+}
+
 fn collect_commands(batch: &Batch, commands: &mut Collected) {
     for envelope in &batch.commands {
         let one = Batch {
@@ -224,12 +236,12 @@ fn golden_files_are_written() {
             collected.lines.entry(line.kind).or_default().push(line);
         }
     }
-    for seed in 0..300 {
+    for seed in (0..300).chain(WITH_PLANS) {
         let (mut model, mut dice) = (Model::new(), Dice::new(seed));
         let store = Arc::new(MemStore::new());
         let replica = Replica::open(Arc::clone(&store) as Arc<dyn StateStore>).expect("opens");
         for index in 1..=40 {
-            let batch = generate::batch(&model, &mut dice);
+            let batch = next_batch(seed, &model, &mut dice);
             model.apply(index, &batch);
             let position = Position {
                 term: batch.term,
@@ -302,10 +314,10 @@ fn a_meaning_may_grow_and_not_change() {
 #[test]
 fn histories_hold_every_command() {
     let mut seen = BTreeSet::new();
-    for seed in 0..60 {
+    for seed in (0..60).chain(WITH_PLANS) {
         let (mut model, mut dice) = (Model::new(), Dice::new(seed));
         for index in 1..=40 {
-            let batch = generate::batch(&model, &mut dice);
+            let batch = next_batch(seed, &model, &mut dice);
             model.apply(index, &batch);
             for envelope in &batch.commands {
                 let bytes = codec::Frame::encode(envelope).expect("encodes").len();

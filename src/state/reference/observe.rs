@@ -55,6 +55,7 @@ pub(super) struct Observed {
     due: BTreeSet<DueEntry>,
     chosen: Named<Chosen>,
     unique: Named<String>,
+    control: BTreeMap<Vec<u8>, Vec<u8>>,
     history: BTreeMap<Vec<u8>, Record>,
     answers: BTreeMap<(u32, u32, [u8; 16]), IdempotencyRecord>,
 }
@@ -87,6 +88,7 @@ impl Observed {
             differ_in("counts", &self.counts, &other.counts),
             differ_in("usage", &self.usage, &other.usage),
             differ_in("keys", &self.keys, &other.keys),
+            differ_in("control plane", &self.control, &other.control),
             differ_in("chosen ids", &self.chosen, &other.chosen),
             differ_in("unique keys", &self.unique, &other.unique),
             differ_in("history", &self.history, &other.history),
@@ -130,6 +132,7 @@ pub(super) fn of_model(model: &Model) -> Observed {
         brakes: model.brakes.clone(),
         operations: model.operations.clone(),
         chosen: model.chosen.clone(),
+        control: model.control.rows(),
         history: model.history.clone(),
         answers: model.answers.clone(),
         due: due_of_model(model).into_iter().collect(),
@@ -389,6 +392,7 @@ fn see_live(seen: &mut Observed, view: &dyn View) {
                 let row = value::decode(&bytes).expect("an execution");
                 seen.executions.insert(named(&key), row);
             }
+            b'R' | b'r' | b'V' | b'P' | b'p' | b'X' | b'x' => drop(seen.control.insert(key, bytes)),
             b'L' => {
                 seen.leases
                     .insert(named(&key), value::decode(&bytes).expect("a lease"));

@@ -9,7 +9,8 @@ use punctual_model::command::operations::{
     StepOperation, UpdateSchedule,
 };
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
-use punctual_model::command::schedules::{Plan, PutSchedule, Seen};
+use punctual_model::command::schedules::{DeleteSchedule, Plan, PutSchedule, Seen};
+use punctual_model::control::ResourceName;
 use punctual_model::execution::{Cause, OccurrenceRef};
 use punctual_model::operation::{Operation, OperationState, Tally};
 use punctual_model::policy::{Overlap, PauseInfo};
@@ -202,6 +203,11 @@ impl Model {
     }
 
     fn item(&mut self, item: &OperationItem) -> Answer {
+        if let OperationItem::Delete(DeleteSchedule { tenant, id, .. })
+        | OperationItem::Update(UpdateSchedule { tenant, id, .. }) = item
+        {
+            self.unmanaged(ResourceName::parse(&format!("Schedule/{tenant}/{id}")))?;
+        }
         match item {
             OperationItem::Replay(c) => self.replay(c),
             OperationItem::Discard(c) => self.delete_execution(c),

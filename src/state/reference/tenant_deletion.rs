@@ -5,6 +5,7 @@ use super::{Answer, DAYS_90, Model, Named, Record, class_bucket, demand, history
 use punctual_base::ids::OperationId;
 use punctual_model::brake::BrakeScope;
 use punctual_model::command::admin::{AdminCommand, DeleteTenant, PauseScope, PutTenant, SetPause};
+use punctual_model::command::control::{ControlCommand, ControlRefusal};
 use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::operations::OperationCommand;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
@@ -32,6 +33,9 @@ impl Model {
         let no = match command {
             _ if self.caller.actor == Actor::Leader => 0,
             Command::Operation(OperationCommand::Steer(_)) => 0,
+            Command::Control(ControlCommand::Force(c)) => {
+                return self.is_open_to(&c.write.command());
+            }
             Command::Admin(
                 AdminCommand::PutTenant(PutTenant { tenant, .. })
                 | AdminCommand::SetPause(SetPause {
@@ -53,6 +57,14 @@ impl Model {
             _ if no == 1 => return Err(Refusal::Protected),
             Some(id) => return wrote(Written::Existing, id.0),
             None => demand(command.expect, Some(self.tenants[&no].revision))?,
+        }
+        if let Some(name) = self
+            .control
+            .resources
+            .keys()
+            .find(|name| name.tenant() == Some(command.tenant.as_str()))
+        {
+            return Err(ControlRefusal::TenantManaged(name.clone()).into());
         }
         let all = self.schedules.keys().chain(self.open.keys());
         let matched = all.filter(|name| name.0 == no).count() as u64;

@@ -355,6 +355,26 @@ fn when_all_has_ended_nothing_is_in_use() {
     });
 }
 
+#[test]
+fn plans_do_what_the_model_does() {
+    let mut tally = Tally::default();
+    for seed in 0..30 {
+        let real = Real::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        for index in 1..=120 {
+            let batch = generate::control::batch(&model, &mut dice);
+            tally.join(
+                step(&mut model, index, &batch, &real)
+                    .unwrap_or_else(|why| panic!("seed {seed}: {why}")),
+            );
+        }
+    }
+    let words = "Managed PolicyMoved BaseMoved OwnPlan NoApprover Denied AwaitingApproval Rejected";
+    for word in words.split(' ') {
+        assert!(tally.0.contains_key(word), "never {word}: {tally:?}");
+    }
+}
+
 /// A crash leaves a prefix of the entries, at least up to the last flush; the log brings the rest again.
 #[test]
 fn entries_applied_again_after_a_crash_give_the_same_state() {

@@ -60,6 +60,7 @@ impl Check<'_> {
                     Some(row) => check.schedule(key, &row),
                     None => Ok(()),
                 },
+                Some(tag) if super::control::TAGS.contains(tag) => check.control(key, bytes),
                 Some(&keys::GENERATION) => match check.decode(family, key, bytes)? {
                     Some(row) => check.generation(key, &row),
                     None => Ok(()),

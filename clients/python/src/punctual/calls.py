@@ -47,6 +47,21 @@ class AdvanceClock(TypedDict):
     """
 
 
+class Approvers(TypedDict):
+    """Who has to approve a plan."""
+
+    allow_author: NotRequired[bool | None]
+    """The plan's author may be one of them."""
+    count: NotRequired[int | None]
+    """How many of them; left out: 1."""
+    expires_after: NotRequired[Span | None]
+    """From 1m to 7d."""
+    group: NotRequired[list[str] | None]
+    """Globs of names of tokens; left out: every operator and admin. A minted token counts as the one that minted it."""
+    only_over_limits: NotRequired[bool | None]
+    """Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied."""
+
+
 class Attempt(TypedDict):
     """One try under one lease."""
 
@@ -85,6 +100,17 @@ AttemptOutcome = Literal[
     "cancelled",
     "revoked",
 ]
+
+
+class Attribution(TypedDict):
+    """Who did something."""
+
+    at: Instant
+    """When."""
+    by: str
+    """Name of their token."""
+    reason: str | None
+    """Why, in their words."""
 
 
 class AuditLink(TypedDict):
@@ -284,6 +310,31 @@ CatchUp = Literal["none", "latest", "all"]
 # Why an execution exists.
 Cause = Literal["due", "catch_up", "backfill", "triggered", "submitted", "replay", "notification", "dependency"]
 
+# What a plan does to one resource.
+ChangeAction = Literal["create", "adopt", "update", "restore", "delete", "release"]
+
+
+class ChangeWindow(TypedDict):
+    """A recurring time in which changes may be applied."""
+
+    cron: str
+    """When it opens."""
+    duration: Span
+    """How long it stays open."""
+    time_zone: NotRequired[str | None]
+    """In which `cron` is read; left out: UTC."""
+
+
+class ChildPlan(TypedDict):
+    """Up to 1,000 changes of a larger plan."""
+
+    applied_count: int
+    """Those that are carried out."""
+    change_count: int
+    """Changes in it."""
+    hash: str
+    """SHA-256 of its changes; the parent's hash covers it."""
+
 
 class Claim(TypedDict):
     """A wish for work. Only `worker_id` is required (and `queues`, where the path names none)."""
@@ -470,6 +521,38 @@ class CreateOperation(TypedDict):
     """What `update_schedules` changes."""
     tenant: NotRequired[str | None]
     """Tenant whose work is meant."""
+
+
+class CreatePlan(TypedDict):
+    """Asks what has to change so that a collection is as its manifests say."""
+
+    adopt: NotRequired[bool | None]
+    """Take over objects that exist and are not managed."""
+    allow_mass_prune: NotRequired[bool | None]
+    """Prune even without manifests, or more than half of the collection."""
+    collection: str
+    """Name of the set of manifests. A resource belongs to one collection."""
+    hold: NotRequired[Span | None]
+    """From 1m to 30d."""
+    manifests: NotRequired[list[Manifest]]
+    """In any order. Default: `[]`."""
+    prune: NotRequired[bool | None]
+    """Delete the resources of the collection that have no manifest."""
+    source_ref: NotRequired[str | None]
+    """Where the manifests came from, such as a commit. Not part of the hash."""
+    unpin: NotRequired[bool | None]
+    """Allow what was rolled back."""
+
+
+class CreateRollback(TypedDict):
+    """Asks for a plan that goes back: exactly one of `plan` and `resource`."""
+
+    plan: NotRequired[str | None]
+    """Id or hash of the plan whose applied changes are undone."""
+    resource: NotRequired[str | None]
+    """One resource, such as `Schedule/billing/close-day`."""
+    version: NotRequired[int | None]
+    """The version of `resource` to go back to; left out: the previous one."""
 
 
 class CreateToken(TypedDict):
@@ -1112,6 +1195,20 @@ LostReason = Literal[
 ]
 
 
+# What one object should be.
+Manifest = TypedDict("Manifest", {
+    "class": "NotRequired[str | None]",
+    "expected_version": "NotRequired[int | None]",
+    "kind": "ResourceKind | None",
+    "name": "str",
+    "orphan": "NotRequired[bool | None]",
+    "protect": "NotRequired[bool | None]",
+    "provider": "NotRequired[str | None]",
+    "region": "NotRequired[str | None]",
+    "spec": "NotRequired[Json]",
+})
+
+
 class Member(TypedDict):
     """A node of the cluster."""
 
@@ -1452,6 +1549,100 @@ class Paused(TypedDict):
     """When it ends by itself; `null`: on resume only."""
 
 
+class Plan(TypedDict):
+    """A frozen list of changes."""
+
+    applied_count: int
+    """Changes that are carried out."""
+    approvals: list[Attribution]
+    """The latest approval of each approver."""
+    author: Attribution
+    """Who planned it first."""
+    change_count: int
+    """Changes in all."""
+    changes: list[PlanChange]
+    """Only in the answer that creates it: the first page of its changes."""
+    children: list[ChildPlan]
+    """Of a plan with more than 1,000 changes. They share its approvals, and are applied in order."""
+    collection: str
+    """Whose resources it changes."""
+    counts: dict[str, int]
+    """Changes by action."""
+    detail: str
+    """That status in a sentence, with what to do."""
+    expires_at: Instant
+    """It cannot be applied from then on."""
+    findings: list[PolicyFinding]
+    """What policies say of it, the gravest first."""
+    hold: Span
+    """How long its deletions are held."""
+    kept: list[str]
+    """Only in that answer: the first 1,000 resources that have no manifest and stay, being protected or not pruned."""
+    plan_hash: str
+    """SHA-256 of what it does."""
+    plan_id: str
+    """The first 16 digits of its hash."""
+    policy_version: int
+    """Version of the set of policies by which it was evaluated."""
+    rejected: Attribution | None
+    """Who ended it."""
+    source_ref: str | None
+    """Where the manifests came from."""
+    status: PlanStatus
+    """Where it stands, by its latest evaluation."""
+
+
+class PlanChange(TypedDict):
+    """What a plan does to one resource."""
+
+    action: ChangeAction
+    """What is done."""
+    base_version: int
+    """The version that it was planned from; 0: none."""
+    fields: list[PlanField]
+    """What differs."""
+    resource: str
+    """Kind and name, such as `Schedule/billing/close-day`."""
+
+
+class PlanDecision(TypedDict):
+    """Body of an approval, a rejection or an apply."""
+
+    plan_hash: str
+    """The whole hash of the plan that was reviewed."""
+    reason: NotRequired[str | None]
+    """Why, for the audit log."""
+
+
+class PlanField(TypedDict):
+    """One field that a plan changes."""
+
+    after: Json
+    """Its new value; `null`: the default."""
+    before: Json
+    """Its old value; `null`: the default."""
+    hidden: bool
+    """Both are left out, because the token does not see payloads."""
+    path: str
+    """Its place in the manifest, such as `spec.rule.cron`."""
+
+
+# Where a plan stands.
+PlanStatus = Literal[
+    "draft",
+    "empty",
+    "denied",
+    "awaiting_approval",
+    "awaiting_window",
+    "approved",
+    "applying",
+    "succeeded",
+    "stale",
+    "expired",
+    "rejected",
+]
+
+
 class PlannedOccurrence(TypedDict):
     """One occurrence of a stored schedule."""
 
@@ -1461,6 +1652,109 @@ class PlannedOccurrence(TypedDict):
     """The nominal time on the wall clock of the rule's zone."""
     nominal_at: Instant
     """The instant that the calendar gives."""
+
+
+class PolicyFinding(TypedDict):
+    """What one rule says of a plan."""
+
+    detail: str
+    """What is wrong."""
+    effect: RuleEffect
+    """What it means for the plan."""
+    policy_id: str
+    """Name of the policy."""
+    resource: str | None
+    """`null`: the plan as a whole."""
+    rule: str
+    """A field of `PolicyRules`, or `engine_error`."""
+    shadow: bool
+    """It is recorded and not enforced."""
+    version: int
+    """Its version."""
+
+
+class PolicyRules(TypedDict):
+    """What must be true of the changes in scope."""
+
+    allowed_commands: NotRequired[list[str] | None]
+    """Globs, one of which `payload.shell`, `payload.argv` (joined by blanks) or `http.url` must match."""
+    allowed_names: NotRequired[list[str] | None]
+    """Globs, one of which the manifest's `name` must match."""
+    allowed_providers: NotRequired[list[str] | None]
+    """Globs, one of which the provider must match."""
+    approvers: NotRequired[Approvers | None]
+    """Who has to approve."""
+    denied_commands: NotRequired[list[str] | None]
+    """Globs that none of these may match."""
+    max_changes: NotRequired[int | None]
+    """Most changes of one plan."""
+    max_deletes: NotRequired[int | None]
+    """Most deletions and releases of one plan."""
+    max_percent: NotRequired[int | None]
+    """Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more."""
+    max_resources: NotRequired[int | None]
+    """Most resources in scope that one collection may have."""
+    min_interval: NotRequired[Span | None]
+    """From 1s to 3650d."""
+    require: NotRequired[list[str] | None]
+    """Fields that must be set to something other than their default, such as `spec.labels.team`."""
+    windows: NotRequired[list[ChangeWindow] | None]
+    """Changes are applied only while one of them is open."""
+
+
+class PolicyScope(TypedDict):
+    """A change is in scope if every selector matches the resource, before or after the change."""
+
+    actions: NotRequired[list[ChangeAction] | None]
+    """What the change does."""
+    classes: NotRequired[list[str] | None]
+    """Globs of a manifest's `class`."""
+    collections: NotRequired[list[str] | None]
+    """Globs of collections."""
+    kinds: NotRequired[list[ResourceKind] | None]
+    """Kinds of manifests."""
+    labels: NotRequired[dict[str, str] | None]
+    """Labels of a schedule, each with a glob of its value."""
+    providers: NotRequired[list[str] | None]
+    """Globs of a manifest's `provider`."""
+    regions: NotRequired[list[str] | None]
+    """Globs of a manifest's `region`."""
+    tenants: NotRequired[list[str] | None]
+    """Globs of tenants. Queues and policies have none."""
+
+
+class PolicySpec(TypedDict):
+    """The `spec` of a manifest of kind `Policy`."""
+
+    effective_at: NotRequired[Instant | None]
+    """Until then the previous version holds; left out: it takes effect at once."""
+    rules: NotRequired[PolicyRules | None]
+    """What must be true of them."""
+    scope: NotRequired[PolicyScope | None]
+    """The changes that it is about; left out: all."""
+    status: NotRequired[PolicyStatus | None]
+    """Left out: `active`."""
+
+
+# Whether a policy counts.
+PolicyStatus = Literal["draft", "shadow", "active", "retired"]
+
+
+class PolicyVersion(TypedDict):
+    """A version of a policy that is in effect, or will be."""
+
+    effective_at: Instant
+    """When it took effect, or will."""
+    policy_id: str
+    """The `name` of its manifest."""
+    rules: PolicyRules
+    """What must be true of them."""
+    scope: PolicyScope
+    """The changes that it is about."""
+    status: PolicyStatus
+    """Also `retired` when a later version has taken effect."""
+    version: int
+    """The version of its resource."""
 
 
 class Preview(TypedDict):
@@ -1786,6 +2080,41 @@ class Reschedule(TypedDict):
     """Why, in words for people; at most 1 KiB."""
 
 
+# What a manifest describes. A kind depends only on those before it.
+ResourceKind = Literal["Tenant", "Queue", "Calendar", "Schedule", "Policy"]
+
+
+class ResourceSpec(TypedDict):
+    """One version of a managed resource."""
+
+    collection: str
+    """The collection that manages it."""
+    desired_state: Manifest
+    """Its manifest, without defaults. `spec` is `null` for a schedule if the token does not see payloads."""
+    drift: Attribution | None
+    """The first forced edit of this version; `null`: there was none."""
+    held_until: Instant | None
+    """It was pruned, and is deleted then."""
+    pinned: list[str]
+    """Hashes that were rolled back; `deleted` for a deletion."""
+    plan_id: str
+    """The plan that wrote this version."""
+    policy_version: int
+    """Version of the set of policies that allowed it."""
+    resource: str
+    """Kind and name, such as `Schedule/billing/close-day`."""
+    resource_id: str
+    """Never used again."""
+    spec_hash: str
+    """SHA-256 of `desired_state`."""
+    tenant: str | None
+    """Its owner; `null` for queues and policies."""
+    updated: Attribution
+    """Who applied it."""
+    version: int
+    """Changes by plans, from 1."""
+
+
 class ResumeResult(TypedDict):
     """Answer of `:resume`: what became of the times of the pause."""
 
@@ -1952,6 +2281,9 @@ class Rule(TypedDict):
     time_zone: NotRequired[str | None]
     """IANA name of the zone in which the rule is read, such as `Europe/Berlin`."""
 
+
+# What a rule means for a plan, the gravest first.
+RuleEffect = Literal["deny", "wait", "approval"]
 
 # How the executions in `after` must end.
 RunIf = Literal["succeeded", "failed", "ended"]
@@ -2326,6 +2658,33 @@ class TenantUsage(TypedDict):
     """Name of the tenant."""
 
 
+class TestPolicy(TypedDict):
+    """Asks what a policy would have said of the latest plans."""
+
+    last: NotRequired[int | None]
+    """How many plans; left out: 20."""
+    spec: NotRequired[PolicySpec]
+    """It is taken as active, whatever its status. Default: `{}`."""
+
+
+class TestedPlan(TypedDict):
+    """What a policy would have said of one plan."""
+
+    collection: str
+    """Whose resources it changes."""
+    findings: list[PolicyFinding]
+    """The gravest first; none: it would have passed."""
+    plan_id: str
+    """Which."""
+
+
+class TestedPlans(TypedDict):
+    """Answer of a test of a policy."""
+
+    plans: list[TestedPlan]
+    """Newest first."""
+
+
 class Timeouts(TypedDict):
     """Bounds on how long an execution may take; the first one reached decides. `null`: no bound."""
 
@@ -2602,10 +2961,38 @@ class OperationPage(TypedDict):
     next_cursor: str | None
 
 
+class PlanPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[Plan]
+    next_cursor: str | None
+
+
+class PlanChangePage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[PlanChange]
+    next_cursor: str | None
+
+
+class PolicyVersionPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[PolicyVersion]
+    next_cursor: str | None
+
+
 class QueuePage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
     items: list[Queue]
+    next_cursor: str | None
+
+
+class ResourceSpecPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[ResourceSpec]
     next_cursor: str | None
 
 
@@ -3100,6 +3487,120 @@ class Calls:
         """What needs somebody, the worst first; load and lateness of the last hour."""
         return self.call("GET", "/v1/overview")
 
+    def list_plans(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        collection: str | None = None,
+    ) -> PlanPage:
+        """Lists plans, newest first."""
+        return self.call(
+            "GET",
+            "/v1/plans",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "collection": collection,
+            },
+        )
+
+    def create_plan(self, body: CreatePlan, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
+        """Computes the changes from a collection to its manifests, and what policies say of them."""
+        return self.call("POST", "/v1/plans", body, query={"dry_run": dry_run, "reason": reason})
+
+    def get_plan(
+        self,
+        plan: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Plan:
+        """Reads a plan by its id or hash."""
+        return self.call("GET", f"/v1/plans/{_part(plan)}", query={"consistency": consistency, "min_index": min_index})
+
+    def list_plan_changes(
+        self,
+        plan: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> PlanChangePage:
+        """Lists the changes of a plan, in the order in which they are applied."""
+        return self.call(
+            "GET",
+            f"/v1/plans/{_part(plan)}/changes",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def apply_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Applies changes for up to five seconds; call it again while the status is `applying`."""
+        return self.call("POST", f"/v1/plans/{_part(plan)}:apply", body, query={"dry_run": dry_run, "reason": reason})
+
+    def approve_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Adds the caller's approval of the plan's hash."""
+        return self.call("POST", f"/v1/plans/{_part(plan)}:approve", body, query={"dry_run": dry_run, "reason": reason})
+
+    def reject_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Ends a plan; what is applied of it stays."""
+        return self.call("POST", f"/v1/plans/{_part(plan)}:reject", body, query={"dry_run": dry_run, "reason": reason})
+
+    def create_rollback(self, body: CreateRollback, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
+        """Makes a plan that goes back to earlier versions, and pins those that it replaces."""
+        return self.call("POST", "/v1/plans:rollback", body, query={"dry_run": dry_run, "reason": reason})
+
+    def list_policies(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> PolicyVersionPage:
+        """Lists policies, with versions that take effect later."""
+        return self.call(
+            "GET",
+            "/v1/policies",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def test_policy(
+        self,
+        body: TestPolicy,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> TestedPlans:
+        """Says what a policy would have said of the latest plans; stores nothing."""
+        return self.call("POST", "/v1/policies:test", body, query={"consistency": consistency, "min_index": min_index})
+
     def list_queues(
         self,
         *,
@@ -3121,6 +3622,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
@@ -3128,7 +3630,7 @@ class Calls:
         return self.call(
             "DELETE",
             f"/v1/queues/{_part(queue)}",
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
         )
 
@@ -3153,6 +3655,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
@@ -3162,7 +3665,7 @@ class Calls:
             "PUT",
             f"/v1/queues/{_part(queue)}",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 
@@ -3256,6 +3759,58 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    def list_resources(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        collection: str | None = None,
+    ) -> ResourceSpecPage:
+        """Lists what manifests manage, by kind and name."""
+        return self.call(
+            "GET",
+            "/v1/resources",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "collection": collection,
+            },
+        )
+
+    def get_resource(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ResourceSpec:
+        """Reads a managed resource, such as `Queue%2Fmail`."""
+        return self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def list_resource_versions(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ResourceSpecPage:
+        """Lists the kept versions of a resource, newest first."""
+        return self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}/history",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
     def preview_retries(self, body: RetryPreview) -> RetryPreviewResult:
         """Delays of a retry policy."""
         return self.call("POST", "/v1/retries:preview", body)
@@ -3318,6 +3873,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
@@ -3327,7 +3883,7 @@ class Calls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 
@@ -3354,6 +3910,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
@@ -3361,7 +3918,7 @@ class Calls:
         return self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
         )
 
@@ -3389,6 +3946,7 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         cursor: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
@@ -3398,7 +3956,7 @@ class Calls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
             body,
-            query={"dry_run": dry_run, "reason": reason, "cursor": cursor},
+            query={"dry_run": dry_run, "reason": reason, "cursor": cursor, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 
@@ -3826,6 +4384,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
@@ -3833,7 +4392,7 @@ class Calls:
         return self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
         )
 
@@ -3862,6 +4421,7 @@ class Calls:
         reason: str | None = None,
         pending: Literal["keep", "drop"] | None = None,
         payload: Literal["merge", "replace"] | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Schedule:
@@ -3870,7 +4430,7 @@ class Calls:
             "PATCH",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
             body,
-            query={"dry_run": dry_run, "reason": reason, "pending": pending, "payload": payload},
+            query={"dry_run": dry_run, "reason": reason, "pending": pending, "payload": payload, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
         )
 
@@ -3883,6 +4443,7 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         pending: Literal["keep", "drop"] | None = None,
+        force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
         if_none_match: str | None = None,
@@ -3892,7 +4453,7 @@ class Calls:
             "PUT",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
             body,
-            query={"dry_run": dry_run, "reason": reason, "pending": pending},
+            query={"dry_run": dry_run, "reason": reason, "pending": pending, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
         )
 

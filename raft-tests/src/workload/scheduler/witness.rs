@@ -305,6 +305,7 @@ fn named(command: &Command) -> Vec<&ExecutionId> {
         Command::Admin(_)
         | Command::Schedule(_)
         | Command::Execution(_)
+        | Command::Control(_)
         | Command::Operation(_) => Vec::new(),
     }
 }

@@ -11,7 +11,9 @@ use bincode::Options;
 use super::*;
 use punctual_base::record::ADDED;
 use punctual_base::record::testing::{Sampler, decode_fixed};
+use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::Outcome;
+use punctual_model::control::PlanStatus;
 
 const SHAPES: &str = "shapes.txt";
 /// Values looked at for each type, and outcomes, whose variants lie deeper: enough to see all of them.
@@ -24,6 +26,8 @@ fn present() -> Vec<String> {
         let _: Outcome = sampler.value().expect("a value");
     }
     for _ in 0..VALUES_SEEN {
+        // These lie too deep in an outcome for all their variants to be met there.
+        let _: (ControlRefusal, PlanStatus) = sampler.value().expect("a value");
         for (kind, ..) in KINDS {
             with_stored!(*kind, Row => {
                 let _: Row = sampler.value().expect("a value");

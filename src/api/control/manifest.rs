@@ -1,0 +1,331 @@
+//! Checks manifests, and gives each its canonical form. Needs no state.
+//!
+//! Invariants: a `spec` is checked by the converter of the object's own `PUT`. Two that mean the same have one canonical form,
+//! and that form does not depend on the time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::policy;
+use crate::body;
+use crate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
+use crate::convert::rule::RuleContext;
+use crate::convert::schedule::{Definition, definition, spec_out};
+use crate::handlers::calendars;
+use crate::issues::{At, Issues};
+use crate::problem::Error;
+use crate::reply::unwritable;
+use punctual_base::ids::{CalendarId, InvalidName, QueueId, ScheduleId, TenantId};
+use punctual_base::rule::CalendarSpec;
+use punctual_base::time::Timestamp;
+use punctual_calendar::{CalendarDays, ZoneData};
+use punctual_control::document::strip;
+use punctual_model::control::{DesiredState, NATIVE, ResourceKind, ResourceName};
+use punctual_model::queue::QueueSpec;
+use punctual_model::tenant::TenantSpec;
+use punctual_wire::{self as wire, FieldError, limits};
+
+/// Fields of answers that are no part of a definition.
+pub const SET_BY_SERVER: [&str; 5] = ["status", "revision", "generation", "incarnation", "view"];
+
+pub(super) fn wrong(pointer: &str, code: &str, detail: impl Into<String>) -> Error {
+    Error::fields(vec![FieldError {
+        pointer: pointer.to_owned(),
+        code: code.to_owned(),
+        detail: detail.into(),
+    }])
+}
+
+/// Notes what is wrong inside the field at `pointer`.
+pub(super) fn note_below(issues: &mut Issues, pointer: &str, error: Error) {
+    if error.errors.is_empty() {
+        issues.add_at(pointer.to_owned(), error.code.as_str(), error.detail);
+    }
+    for place in error.errors {
+        issues.add_at(
+            format!("{pointer}{}", place.pointer),
+            &place.code,
+            place.detail,
+        );
+    }
+}
+
+/// Collections, classes, regions and policies are named as queues are.
+pub(crate) fn check_name(issues: &mut Issues, at: &At<'_>, text: &str) -> bool {
+    crate::convert::queue_name(issues, at, text).is_some()
+}
+
+pub(super) fn id<T>(made: Result<T, InvalidName>) -> Result<T, Error> {
+    made.map_err(|why| wrong("", "invalid_name", why.to_string()))
+}
+
+pub(super) fn schedule_id(name: &ResourceName) -> Result<(TenantId, ScheduleId), Error> {
+    name.schedule()
+        .ok_or_else(|| wrong("", "invalid_name", "is not tenant/name"))
+}
+
+pub(super) fn calendar_id(name: &ResourceName) -> Result<(TenantId, CalendarId), Error> {
+    name.calendar()
+        .ok_or_else(|| wrong("", "invalid_name", "is not tenant/name"))
+}
+
+/// Reads `spec` strictly, and converts it.
+pub(super) fn converted<W: DeserializeOwned, T>(
+    spec: &str,
+    convert: impl FnOnce(&mut Issues, W) -> T,
+) -> Result<T, Error> {
+    let mut issues = Issues::default();
+    let made = convert(&mut issues, body::read(spec.as_bytes())?);
+    issues.finish().map(|()| made)
+}
+
+pub(super) fn value(shown: &impl Serialize) -> Result<Value, Error> {
+    serde_json::to_value(shown).map_err(|error| unwritable(&error))
+}
+
+/// See the module.
+pub struct Checker {
+    pub(super) zones: ZoneData,
+    pub(super) now: Timestamp,
+    /// A schedule of which nothing is said.
+    defaults: Value,
+    /// Stands for every calendar and excludes nothing: the real one may come with the same plan, or change later.
+    calendar: Option<Arc<CalendarDays>>,
+}
+
+impl Checker {
+    /// # Errors
+    /// None, unless the converters refuse the plainest schedule.
+    pub fn new(zones: ZoneData, now: Timestamp) -> Result<Self, Error> {
+        let mut checker = Self {
+            zones,
+            now,
+            defaults: Value::Null,
+            calendar: CalendarDays::new(&CalendarSpec::default())
+                .ok()
+                .map(Arc::new),
+        };
+        let plain = checker.definition(
+            &ResourceName::new(ResourceKind::Schedule, "a/a"),
+            r#"{"rule":{"cron":"@daily"}}"#,
+        )?;
+        let mut plain = spec_out(&plain.spec, plain.queue.to_string(), false);
+        (plain.kind, plain.rule.cron) = (None, None);
+        checker.defaults = value(&plain)?;
+        Ok(checker)
+    }
+
+    /// Each by its name, with its place in the list.
+    ///
+    /// # Errors
+    /// `invalid_request`, with places such as `/manifests/3/spec/rule/cron`.
+    pub fn all(
+        &self,
+        manifests: &[wire::Manifest],
+    ) -> Result<BTreeMap<ResourceName, (usize, DesiredState)>, Error> {
+        let (mut issues, mut all) = (Issues::default(), BTreeMap::new());
+        let list = At::Root.key("manifests");
+        for (index, manifest) in manifests.iter().enumerate() {
+            let at = list.index(index);
+            if let Some((name, state)) = self.one(&mut issues, &at, manifest)
+                && all.insert(name.clone(), (index, state)).is_some()
+            {
+                issues.add(
+                    &at.key("name"),
+                    "duplicate",
+                    format!("{name} has another manifest; remove one"),
+                );
+            }
+        }
+        issues.finish().map(|()| all)
+    }
+
+    fn one(
+        &self,
+        issues: &mut Issues,
+        at: &At<'_>,
+        manifest: &wire::Manifest,
+    ) -> Option<(ResourceName, DesiredState)> {
+        let Some(kind) = manifest.kind else {
+            issues.add(
+                &at.key("kind"),
+                "required",
+                format!("is required: one of {}", ResourceKind::words()),
+            );
+            return None;
+        };
+        if manifest
+            .provider
+            .as_deref()
+            .is_some_and(|provider| provider != NATIVE)
+        {
+            let detail = "this version has only the provider native; leave it out, and let a worker run the job";
+            issues.add(&at.key("provider"), "not_supported", detail);
+        }
+        for (field, text) in [("class", &manifest.class), ("region", &manifest.region)] {
+            if let Some(text) = text {
+                check_name(issues, &at.key(field), text);
+            }
+        }
+        if kind == ResourceKind::Policy && manifest.orphan == Some(true) {
+            issues.add(
+                &at.key("orphan"),
+                "invalid",
+                "a policy exists only as a manifest; leave it out",
+            );
+        }
+        let has_tenant = matches!(kind, ResourceKind::Schedule | ResourceKind::Calendar);
+        if has_tenant && !manifest.name.contains('/') {
+            issues.add(
+                &at.key("name"),
+                "invalid_name",
+                "must be tenant/name, such as default/nightly",
+            );
+            return None;
+        }
+        if !manifest
+            .name
+            .splitn(1 + usize::from(has_tenant), '/')
+            .all(|part| check_name(issues, &at.key("name"), part))
+        {
+            return None;
+        }
+        let name = ResourceName::new(kind, &manifest.name);
+        let spec = manifest
+            .spec
+            .parse::<Value>()
+            .map_err(|why| wrong("", "invalid", why.to_string()))
+            .and_then(|spec| self.canonical(&name, &spec));
+        let state = DesiredState {
+            spec: spec
+                .map_err(|error| note_below(issues, &at.key("spec").pointer(), error))
+                .ok()?,
+            provider: NATIVE.to_owned(),
+            class: manifest.class.clone(),
+            region: manifest.region.clone(),
+            protect: manifest.protect.unwrap_or_default(),
+            orphan: manifest.orphan.unwrap_or_default(),
+        };
+        Some((name, state))
+    }
+
+    /// JSON with sorted members and without defaults.
+    ///
+    /// # Errors
+    /// `invalid_request`, with places inside `spec`.
+    pub fn canonical(&self, name: &ResourceName, spec: &Value) -> Result<String, Error> {
+        let is_policy = name.kind == ResourceKind::Policy;
+        if let Some(field) = SET_BY_SERVER
+            .iter()
+            .find(|field| !is_policy && !spec[**field].is_null())
+        {
+            return Err(wrong(
+                &format!("/{field}"),
+                "invalid",
+                "is set by the server; leave it out",
+            ));
+        }
+        let text = if spec.is_null() {
+            "{}".to_owned()
+        } else {
+            spec.to_string()
+        };
+        let (mut whole, defaults) = match name.kind {
+            ResourceKind::Tenant => {
+                let id = id(TenantId::new(&name.name))?;
+                let spec = converted(&text, |issues, wire| tenant_spec(issues, &wire, &id))?;
+                (
+                    value(&tenant_spec_out(&spec))?,
+                    value(&tenant_spec_out(&TenantSpec::default()))?,
+                )
+            }
+            ResourceKind::Queue => {
+                let id = id(QueueId::new(&name.name))?;
+                let spec = converted(&text, |issues, wire| queue_spec(issues, wire, &id))?;
+                (
+                    value(&queue_spec_out(&spec))?,
+                    value(&queue_spec_out(&QueueSpec::default()))?,
+                )
+            }
+            ResourceKind::Calendar => {
+                let spec = calendars::spec(body::read(text.as_bytes())?, &calendar_id(name)?.1)?;
+                (
+                    value(&calendars::spec_out(&spec))?,
+                    value(&calendars::spec_out(&CalendarSpec::default()))?,
+                )
+            }
+            ResourceKind::Schedule => (
+                self.schedule(name, &text, !spec["rule"]["anchor"].is_null())?,
+                Value::Null,
+            ),
+            ResourceKind::Policy => {
+                let spec: wire::PolicySpec = body::read(text.as_bytes())?;
+                policy::version(&At::Root, &name.name, spec.clone(), &self.zones)?;
+                (value(&spec)?, json!({"status": "active"}))
+            }
+        };
+        strip(&mut whole, &defaults);
+        let (text, mut issues) = (whole.to_string(), Issues::default());
+        issues.length(
+            &At::Root,
+            text.len(),
+            if is_policy {
+                &limits::POLICY_BYTES
+            } else {
+                &limits::SPEC_BYTES
+            },
+        );
+        issues.finish().map(|()| text)
+    }
+
+    fn schedule(&self, name: &ResourceName, text: &str, has_anchor: bool) -> Result<Value, Error> {
+        let defined = self.definition(name, text)?;
+        let mut shown = spec_out(&defined.spec, defined.queue.to_string(), false);
+        let (_, id) = schedule_id(name)?;
+        shown.kind = shown
+            .kind
+            .filter(|kind| kind != id.as_str() && shown.http.is_none());
+        // Its default is the time of the write.
+        shown.rule.anchor = shown.rule.anchor.filter(|_| has_anchor);
+        let mut short = value(&shown)?;
+        strip(&mut short, &self.defaults);
+        // Some defaults depend on other fields.
+        let short_text = short.to_string();
+        match short_text == text
+            || self
+                .definition(name, &short_text)
+                .is_ok_and(|again| again.spec == defined.spec)
+        {
+            true => Ok(short),
+            false => value(&shown),
+        }
+    }
+
+    /// A schedule's `spec`, with its rule ready to be asked.
+    ///
+    /// # Errors
+    /// As [`Checker::canonical`].
+    pub fn definition(&self, name: &ResourceName, spec: &str) -> Result<Definition, Error> {
+        let (tenant, id) = schedule_id(name)?;
+        let context = RuleContext {
+            zones: &self.zones,
+            now: self.now,
+            previous: None,
+            calendars: &|_| self.calendar.clone(),
+            identity: &name.name,
+        };
+        let mut issues = Issues::default();
+        let found = definition(
+            &mut issues,
+            &At::Root,
+            body::read(spec.as_bytes())?,
+            (&tenant, &id),
+            context,
+        );
+        issues.finish_with(found)
+    }
+}

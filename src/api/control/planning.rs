@@ -1,0 +1,436 @@
+//! Makes a plan, of manifests or of history, and stores it.
+//!
+//! Invariant: a plan is rehearsed on a copy of the state, so that a missing tenant, a full quota or a rule without a future
+//! is refused before anybody approves it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::manifest::{Checker, check_name, note_below, wrong};
+use super::{native, person, shown};
+use crate::Api;
+use crate::actions::{Purpose, ROUNDS, unexpected};
+use crate::call::Call;
+use crate::issues::{At, Issues};
+use crate::problem::{Code, Error};
+use punctual_base::time::Millis;
+use punctual_control::freeze::{freeze, size};
+use punctual_control::plan::{Objection, Present, Request, plan};
+use punctual_model::command::Envelope;
+use punctual_model::command::control::{ControlRefusal, ForceWrite, PutPlan, PutPlanPart};
+use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::control::{ChangeAction, ChangePlan, PlanPart, ResourceName, Signed};
+use punctual_state::control::Registry;
+use punctual_state::reader::Reader;
+use punctual_state::rehearsal::Rehearsal;
+use punctual_wire::{self as wire, limits};
+
+const HOLD: Millis = Millis::days(1);
+/// Parts that travel together.
+const PARTS_AT_ONCE: usize = 8;
+
+/// What a plan is made of.
+pub(crate) enum Source {
+    Manifests(wire::CreatePlan),
+    History(wire::CreateRollback),
+}
+
+/// A checked [`Source`].
+#[derive(Default)]
+struct Asked {
+    request: Request,
+    hold: Option<Millis>,
+    source_ref: Option<String>,
+    /// Of the manifests in the body.
+    places: BTreeMap<ResourceName, usize>,
+}
+
+impl Asked {
+    fn of_manifests(body: &wire::CreatePlan, checker: &Checker) -> Result<Self, Error> {
+        let mut issues = Issues::default();
+        check_name(&mut issues, &At::Root.key("collection"), &body.collection);
+        issues.length(
+            &At::Root.key("source_ref"),
+            body.source_ref.as_ref().map_or(0, String::len),
+            &limits::REASON_BYTES,
+        );
+        let mut asked = Self {
+            request: Request {
+                collection: body.collection.clone(),
+                prune: body.prune.unwrap_or_default(),
+                allow_mass_prune: body.allow_mass_prune.unwrap_or_default(),
+                adopt: body.adopt.unwrap_or_default(),
+                unpin: body.unpin.unwrap_or_default(),
+                ..Request::default()
+            },
+            hold: body
+                .hold
+                .map(|span| issues.span(&At::Root.key("hold"), span, &limits::PRUNE_HOLD_MS)),
+            source_ref: body.source_ref.clone(),
+            places: BTreeMap::new(),
+        };
+        issues.finish()?;
+        for (name, (place, state)) in checker.all(&body.manifests)? {
+            if let Some(version) = body
+                .manifests
+                .get(place)
+                .and_then(|manifest| manifest.expected_version)
+            {
+                asked.request.expected.insert(name.clone(), version);
+            }
+            asked.places.insert(name.clone(), place);
+            asked.request.wanted.insert(name, Some(state));
+        }
+        Ok(asked)
+    }
+
+    fn of_history(body: &wire::CreateRollback, registry: Registry<'_>) -> Result<Self, Error> {
+        let mut request = Request {
+            is_rollback: true,
+            unpin: true,
+            ..Request::default()
+        };
+        let target = match (&body.plan, &body.resource, body.version) {
+            (Some(id), None, None) => {
+                undo(&shown::plan_row(registry, id)?, registry, &mut request)?;
+                id
+            }
+            (None, Some(name), version) => {
+                let row = shown::resource_row(registry, name)?;
+                let version = version.unwrap_or(row.version - 1);
+                let Some(old) = registry.version(&row.name, version)? else {
+                    return Err(wrong(
+                        "/version",
+                        "invalid",
+                        format!("{name} has no earlier version {version}; see its history"),
+                    ));
+                };
+                request.collection = row.collection;
+                request
+                    .wanted
+                    .insert(row.name, old.held_until.is_none().then_some(old.desired));
+                name
+            }
+            _ => {
+                return Err(wrong(
+                    "/plan",
+                    "invalid",
+                    "give either plan, or resource with an optional version",
+                ));
+            }
+        };
+        Ok(Self {
+            request,
+            source_ref: Some(format!("rollback of {target}")),
+            ..Self::default()
+        })
+    }
+
+    /// `error`, as one about the manifest of `name`.
+    fn blame(&self, name: &ResourceName, mut error: Error) -> Error {
+        if error.code == Code::TenantNotFound {
+            error = wrong(
+                "",
+                "tenant_not_found",
+                "its tenant does not exist; add a manifest of kind Tenant",
+            );
+        }
+        if let Some(place) = self.places.get(name) {
+            let mut issues = Issues::default();
+            note_below(
+                &mut issues,
+                &format!("/manifests/{place}/spec"),
+                error.clone(),
+            );
+            error.errors = issues
+                .finish()
+                .err()
+                .map(|noted| noted.errors)
+                .unwrap_or_default();
+        }
+        about(name, error)
+    }
+
+    fn present(&self, reader: &Reader<'_>, checker: &Checker) -> Result<Present, Error> {
+        let registry = reader.registry();
+        let members = registry.resources(Some(&self.request.collection), None, usize::MAX)?;
+        let mut present = Present::default();
+        present
+            .resources
+            .extend(members.into_iter().map(|row| (row.name.clone(), row)));
+        for (name, wanted) in &self.request.wanted {
+            if !present.resources.contains_key(name) {
+                present
+                    .resources
+                    .extend(registry.resource(name)?.map(|row| (name.clone(), row)));
+            }
+            if let Some(wanted) = wanted
+                && present
+                    .resources
+                    .get(name)
+                    .is_none_or(|row| row.drift.is_some())
+            {
+                let found = native::observe(reader, checker, name, &wanted.spec)
+                    .map_err(|error| about(name, error))?;
+                present
+                    .observed
+                    .extend(found.map(|found| (name.clone(), found)));
+            }
+        }
+        Ok(present)
+    }
+}
+
+pub(super) fn about(name: &ResourceName, error: Error) -> Error {
+    Error {
+        detail: format!("{name}: {}", error.detail.trim_start_matches(": ")),
+        ..error
+    }
+}
+
+/// Asks for what was there before the applied changes of `plan`.
+fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Result<(), Error> {
+    request.collection.clone_from(&plan.frozen.collection);
+    for change in registry
+        .changes(plan)?
+        .into_iter()
+        .take(plan.applied as usize)
+    {
+        let is_as_left = match registry.resource(&change.name)? {
+            Some(row) => row.plan == plan.frozen.hash,
+            None => change.after.is_none(),
+        };
+        if !is_as_left {
+            let detail = format!(
+                "a later plan changed {}; roll back single resources, or apply older manifests",
+                change.name
+            );
+            return Err(Error::new(Code::BaseMoved, detail));
+        }
+        request.adopt |= change.after.is_none();
+        let wanted = match change.action {
+            ChangeAction::Create | ChangeAction::Restore => None,
+            // `before` would bring a forced edit back.
+            _ => registry
+                .version(&change.name, change.version)?
+                .map(|old| old.desired)
+                .or(change.before),
+        };
+        request.wanted.insert(change.name, wanted);
+    }
+    Ok(())
+}
+
+fn refused(objection: Objection) -> Error {
+    let (code, detail) = match objection {
+        Objection::Foreign(name, owner) => (
+            Code::ManagedByManifest,
+            format!(
+                "{name} belongs to the collection {owner}; plan that one, or release it there with orphan and a prune"
+            ),
+        ),
+        Objection::Unmanaged(name) => (
+            Code::AlreadyExists,
+            format!("{name} exists and is not managed; take it over with adopt"),
+        ),
+        Objection::Version(name, version) => (
+            Code::BaseMoved,
+            format!(
+                "{name} has version {version}; look at its history, and update expected_version"
+            ),
+        ),
+        Objection::Pinned(name) => (
+            Code::Pinned,
+            format!(
+                "this change of {name} was rolled back; fix its manifest, or allow it with unpin"
+            ),
+        ),
+        Objection::MassPrune { missing, of } => (
+            Code::PruneGuard,
+            format!(
+                "the prune would remove {missing} of {of} resources; check the directory and the collection, or allow a mass prune"
+            ),
+        ),
+    };
+    Error::new(code, detail)
+}
+
+/// A plan that is not stored yet.
+struct Draft {
+    put: PutPlan,
+    parts: Vec<PlanPart>,
+    changes: Vec<wire::PlanChange>,
+    kept: Vec<String>,
+}
+
+impl Api {
+    fn draft(&self, call: &Call, source: &Source) -> Result<Draft, Error> {
+        let (checker, copy) = (
+            self.checker(self.leader.now())?,
+            Arc::new(self.replica.rehearsal()?),
+        );
+        let reader = copy.read();
+        let registry = reader.registry();
+        let asked = match source {
+            Source::Manifests(body) => Asked::of_manifests(body, &checker)?,
+            Source::History(body) => Asked::of_history(body, registry)?,
+        };
+        let planned = plan(&asked.request, &asked.present(&reader, &checker)?).map_err(refused)?;
+        let (mut issues, at) = (Issues::default(), At::Root.key("manifests"));
+        issues.length(&at, planned.changes.len(), &limits::MANIFESTS);
+        issues.length(
+            &at,
+            planned.changes.iter().map(size).sum(),
+            &limits::PLAN_BYTES,
+        );
+        issues.finish()?;
+        let collection = &asked.request.collection;
+        let evaluation =
+            checker.evaluate(registry, &registry.state()?, collection, &planned.changes)?;
+        drop(reader);
+        let changes = shown::changes(&call.rights, &planned.changes, limits::PAGE_SIZE.longest());
+        let (frozen, parts) = freeze(collection, asked.hold.unwrap_or(HOLD), planned.changes);
+        self.rehearse_parts(call, &copy, &asked, &parts)?;
+        Ok(Draft {
+            put: PutPlan {
+                frozen,
+                author: person(call),
+                source_ref: asked.source_ref,
+                evaluation,
+            },
+            parts,
+            changes,
+            kept: planned
+                .kept
+                .iter()
+                .take(limits::PAGE_SIZE.longest())
+                .map(ToString::to_string)
+                .collect(),
+        })
+    }
+
+    fn rehearse_parts(
+        &self,
+        call: &Call,
+        copy: &Arc<Rehearsal>,
+        asked: &Asked,
+        parts: &[PlanPart],
+    ) -> Result<(), Error> {
+        let call = Call {
+            rehearsal: Some(Arc::clone(copy)),
+            ..call.clone()
+        };
+        let purpose = Purpose::unkeyed(None);
+        for part in parts {
+            let (mut names, mut commands) = (Vec::new(), Vec::new());
+            for change in &part.changes {
+                let item = self
+                    .plan_item(&call, change)
+                    .map_err(|error| asked.blame(&change.name, error))?;
+                for write in item.unwrap_or_default().writes {
+                    names.push(&change.name);
+                    commands.push(self.envelope(&call, &purpose, ForceWrite { write }.into()));
+                }
+            }
+            for (name, outcome) in names
+                .into_iter()
+                .zip(copy.apply(commands, self.leader.now())?.outcomes)
+            {
+                // What is only overtaken is made again when the plan is applied.
+                if let Outcome::Refused(refusal) = outcome
+                    && refusal != Refusal::Superseded
+                {
+                    return Err(asked.blame(name, refusal.into()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a plan, and stores it unless it is empty.
+    pub(crate) async fn create_plan(
+        self: &Arc<Self>,
+        call: &Call,
+        source: Source,
+    ) -> Result<wire::Plan, Error> {
+        let (source, purpose) = (Arc::new(source), Purpose::unkeyed(call.reason(None)?));
+        // One at a time: each holds its changes and a copy of the state in memory.
+        let _turn = self.locks.hold("planning".to_owned()).await;
+        for _ in 0..ROUNDS {
+            // An empty plan writes nothing that would show this node to be deposed.
+            self.consensus.read_barrier().await?;
+            let (own, source) = (call.clone(), Arc::clone(&source));
+            let Draft {
+                put,
+                parts,
+                changes,
+                kept,
+            } = self.long_read(move |api| api.draft(&own, &source)).await?;
+            let now = self.leader.now();
+            let plan = if parts.is_empty() {
+                let author = Signed {
+                    by: put.author,
+                    at: now,
+                    reason: None,
+                };
+                ChangePlan {
+                    frozen: put.frozen,
+                    evaluation: put.evaluation,
+                    author,
+                    expires_at: now,
+                    ..ChangePlan::default()
+                }
+            } else {
+                let hash = put.frozen.hash.clone();
+                match self.upload(call, &purpose, put, parts).await {
+                    Err(error) if matches!(error.code, Code::PolicyMoved | Code::Contended) => {
+                        continue;
+                    }
+                    other => other?,
+                }
+                shown::plan_row(self.state(call).registry(), &hash)?
+            };
+            return Ok(wire::Plan {
+                changes,
+                kept,
+                ..shown::plan(&plan, now)
+            });
+        }
+        Err(ControlRefusal::PolicyMoved.into())
+    }
+
+    async fn upload(
+        self: &Arc<Self>,
+        call: &Call,
+        purpose: &Purpose,
+        put: PutPlan,
+        parts: Vec<PlanPart>,
+    ) -> Result<(), Error> {
+        let (hash, base_hash) = (put.frozen.hash.clone(), put.frozen.base_hash.clone());
+        let stored = match self
+            .carry_or_refuse(call, purpose, put.into())
+            .await?
+            .outcome
+        {
+            Outcome::Processed { done } => done as usize,
+            other => return Err(unexpected(&other)),
+        };
+        let mut left = (0..).zip(parts).skip(stored).peekable();
+        while left.peek().is_some() {
+            let mut commands: Vec<Envelope> = Vec::new();
+            for (number, part) in left.by_ref().take(PARTS_AT_ONCE) {
+                let put = PutPlanPart {
+                    hash: hash.clone(),
+                    base_hash: base_hash.clone(),
+                    number,
+                    part,
+                };
+                commands.push(self.envelope(call, purpose, put.into()));
+            }
+            for answer in self.carry_all(call, commands).await? {
+                answer?;
+            }
+        }
+        Ok(())
+    }
+}

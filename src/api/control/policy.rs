@@ -1,0 +1,247 @@
+//! Policies towards the model, and their evaluation with zone data.
+
+use std::collections::BTreeMap;
+
+use super::manifest::{Checker, check_name, note_below};
+use crate::convert::labels;
+use crate::issues::{At, Issues};
+use crate::problem::Error;
+use punctual_base::rule::{RuleSpec, When};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::{Compiled, ZoneData};
+use punctual_control::rules::{self, Subject, Times};
+use punctual_model::control::{
+    Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
+    PolicyVersion, ResourceName,
+};
+use punctual_state::control::Registry;
+use punctual_wire::{self as wire, limits};
+
+/// An empty list is refused: it would read as "nothing", and mean "everything".
+fn list<T>(issues: &mut Issues, at: &At<'_>, items: Option<Vec<T>>) -> Vec<T> {
+    items
+        .inspect(|items| issues.length(at, items.len(), &limits::POLICY_ITEMS))
+        .unwrap_or_default()
+}
+
+fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>) -> Vec<String> {
+    let texts = list(issues, at, texts);
+    for (index, text) in texts.iter().enumerate() {
+        issues.length(&at.index(index), text.len(), &limits::GLOB_BYTES);
+    }
+    texts
+}
+
+/// Without its number and its text.
+pub(crate) fn version(
+    at: &At<'_>,
+    name: &str,
+    wire: wire::PolicySpec,
+    zones: &ZoneData,
+) -> Result<PolicyVersion, Error> {
+    let mut issues = Issues::default();
+    let version = PolicyVersion {
+        policy_id: name.to_owned(),
+        status: wire.status.unwrap_or_default(),
+        effective_at: wire
+            .effective_at
+            .map_or(Timestamp::EPOCH, |at| at.0.logged()),
+        scope: scope(
+            &mut issues,
+            &at.key("scope"),
+            wire.scope.unwrap_or_default(),
+        ),
+        rules: typed_rules(
+            &mut issues,
+            &at.key("rules"),
+            wire.rules.unwrap_or_default(),
+            zones,
+        ),
+        ..PolicyVersion::default()
+    };
+    issues.finish().map(|()| version)
+}
+
+fn scope(issues: &mut Issues, at: &At<'_>, wire: wire::PolicyScope) -> PolicyScope {
+    PolicyScope {
+        collections: globs(issues, &at.key("collections"), wire.collections),
+        tenants: globs(issues, &at.key("tenants"), wire.tenants),
+        kinds: list(issues, &at.key("kinds"), wire.kinds),
+        classes: globs(issues, &at.key("classes"), wire.classes),
+        regions: globs(issues, &at.key("regions"), wire.regions),
+        providers: globs(issues, &at.key("providers"), wire.providers),
+        labels: labels(issues, &at.key("labels"), wire.labels),
+        actions: list(issues, &at.key("actions"), wire.actions),
+    }
+}
+
+fn typed_rules(
+    issues: &mut Issues,
+    at: &At<'_>,
+    wire: wire::PolicyRules,
+    zones: &ZoneData,
+) -> PolicyRules {
+    let (place, mut windows) = (at.key("windows"), Vec::new());
+    for (index, wire) in list(issues, &place, wire.windows).into_iter().enumerate() {
+        let at = place.index(index);
+        let duration = issues.span(&at.key("duration"), wire.duration, &limits::PLAN_LIFE_MS);
+        let window = ChangeWindow {
+            cron: wire.cron,
+            time_zone: wire.time_zone,
+            duration,
+        };
+        if let Err(error) = openings(&window, zones) {
+            note_below(issues, &at.pointer(), error);
+        }
+        windows.push(window);
+    }
+    let mut number = |name, value: Option<u64>, bound| {
+        value.map(|value| issues.number(&at.key(name), value, bound))
+    };
+    PolicyRules {
+        max_resources: number("max_resources", wire.max_resources, &limits::LIMIT_VALUE),
+        max_changes: number("max_changes", wire.max_changes, &limits::LIMIT_VALUE),
+        max_deletes: number("max_deletes", wire.max_deletes, &limits::LIMIT_VALUE),
+        max_percent: number("max_percent", wire.max_percent, &limits::PLAN_PERCENT),
+        require: globs(issues, &at.key("require"), wire.require),
+        min_interval: wire
+            .min_interval
+            .map(|span| issues.span(&at.key("min_interval"), span, &limits::EVERY_MS)),
+        allowed_providers: globs(issues, &at.key("allowed_providers"), wire.allowed_providers),
+        allowed_names: globs(issues, &at.key("allowed_names"), wire.allowed_names),
+        allowed_commands: globs(issues, &at.key("allowed_commands"), wire.allowed_commands),
+        denied_commands: globs(issues, &at.key("denied_commands"), wire.denied_commands),
+        windows,
+        approvers: wire
+            .approvers
+            .map(|wire| approvers(issues, &at.key("approvers"), wire)),
+    }
+}
+
+fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approvers {
+    let group = globs(issues, &at.key("group"), wire.group);
+    let count = issues.count(
+        &at.key("count"),
+        wire.count.unwrap_or(1),
+        &limits::APPROVALS,
+    );
+    for (index, glob) in group.iter().enumerate() {
+        check_name(
+            issues,
+            &at.key("group").index(index),
+            &glob.replace('*', "a"),
+        );
+    }
+    let names: std::collections::BTreeSet<_> = group.iter().collect();
+    if (1..count as usize).contains(&names.len()) && !group.iter().any(|name| name.contains('*')) {
+        // Nor could the policy ever be changed.
+        issues.add(
+            &at.key("count"),
+            "invalid",
+            "is more than the group has members, so no plan could be approved",
+        );
+    }
+    let life = wire.expires_after.unwrap_or(Millis::days(1).into());
+    Approvers {
+        group,
+        count,
+        allow_author: wire.allow_author.unwrap_or_default(),
+        expires_after: issues.span(&at.key("expires_after"), life, &limits::PLAN_LIFE_MS),
+        only_over_limits: wire.only_over_limits.unwrap_or_default(),
+    }
+}
+
+fn openings(window: &ChangeWindow, zones: &ZoneData) -> Result<Compiled, Error> {
+    let rule = RuleSpec {
+        time_zone: window.time_zone.clone(),
+        ..RuleSpec::new(When::Cron(window.cron.clone()))
+    };
+    Compiled::new(&rule, zones, "window").map_err(|errors| {
+        let places = errors.into_iter().map(|error| wire::FieldError {
+            pointer: error.pointer,
+            code: error.code.to_owned(),
+            detail: error.detail,
+        });
+        Error::fields(places.collect())
+    })
+}
+
+struct Clockwork<'a> {
+    checker: &'a Checker,
+    /// By rule: many schedules have the same, and several policies may ask.
+    intervals: BTreeMap<String, Option<Millis>>,
+}
+
+impl Times for Clockwork<'_> {
+    fn shortest_interval(
+        &mut self,
+        name: &ResourceName,
+        spec: &str,
+    ) -> Result<Option<Millis>, String> {
+        let defined = self
+            .checker
+            .definition(name, spec)
+            .map_err(|_| "its rule cannot be read")?;
+        let rule = &defined.spec.rule;
+        let key = match &rule.when {
+            When::Every { every, .. } | When::AfterEnd(every) => return Ok(Some(*every)),
+            // `H` stands for a value that depends on the name.
+            When::Cron(text) if text.contains(['H', 'h']) => name.to_string(),
+            _ => format!("{rule:?}"),
+        };
+        let next = |after: &Timestamp| defined.compiled.next(*after).map(|fire| fire.nominal);
+        Ok(*self.intervals.entry(key).or_insert_with(|| {
+            let times: Vec<_> = std::iter::successors(next(&self.checker.now.shown()), next)
+                .take(limits::PREVIEW_COUNT.longest())
+                .collect();
+            times
+                .iter()
+                .zip(times.iter().skip(1))
+                .map(|(one, next)| next.since(*one))
+                .min()
+        }))
+    }
+
+    fn opening(
+        &mut self,
+        window: &ChangeWindow,
+        after: Timestamp,
+    ) -> Result<Option<Timestamp>, String> {
+        let rule = openings(window, &self.checker.zones).map_err(|_| "a window cannot be read")?;
+        // Windows go by calendar time, evaluations by log time.
+        let offset = self.checker.now.millis() - self.checker.now.shown().millis();
+        Ok(rule
+            .next(after.shifted(-offset))
+            .map(|fire| fire.nominal.shifted(offset)))
+    }
+}
+
+impl Checker {
+    /// What the policies of `state` say of changes to a collection.
+    pub(crate) fn evaluate(
+        &self,
+        registry: Registry<'_>,
+        state: &ControlState,
+        collection: &str,
+        changes: &[PlannedChange],
+    ) -> Result<Evaluation, Error> {
+        let members = match state.policies.is_empty() || changes.is_empty() {
+            true => Vec::new(),
+            false => registry.resources(Some(collection), None, usize::MAX)?,
+        };
+        let subject = Subject {
+            collection,
+            changes,
+            members: &members,
+            now: self.now,
+        };
+        Ok(rules::evaluate(
+            state,
+            subject,
+            &mut Clockwork {
+                checker: self,
+                intervals: BTreeMap::new(),
+            },
+        ))
+    }
+}

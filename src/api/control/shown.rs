@@ -1,0 +1,283 @@
+//! Plans, resources and refusals, towards answers.
+
+use serde_json::Value;
+
+use crate::access::Rights;
+use crate::problem::{Code, Error};
+use punctual_base::time::Timestamp;
+use punctual_control::freeze::{size, spec_hash};
+use punctual_control::{document, gate};
+use punctual_model::command::control::ControlRefusal;
+use punctual_model::control::{
+    ChangePlan, PlanStatus, PlannedChange, PolicyFinding, ResourceKind, ResourceName, ResourceSpec,
+    Signed, plan_id,
+};
+use punctual_state::control::Registry;
+use punctual_wire::{self as wire, Json, limits};
+
+/// What the basic view of a schedule leaves out.
+const PAYLOADS: [&str; 3] = ["spec.payload", "spec.http", "spec.notify.http"];
+
+/// By its id or its hash.
+pub(crate) fn plan_row(registry: Registry<'_>, id: &str) -> Result<ChangePlan, Error> {
+    let found = registry
+        .plan(id)?
+        .filter(|plan| plan.frozen.hash.starts_with(id));
+    found.ok_or_else(|| ControlRefusal::PlanNotFound.into())
+}
+
+pub(crate) fn resource_row(registry: Registry<'_>, name: &str) -> Result<ResourceSpec, Error> {
+    let found = ResourceName::parse(name)
+        .map(|name| registry.resource(&name))
+        .transpose()?;
+    let detail = "no manifest manages a resource of this name; names look like Schedule/billing/close-day or Queue/mail";
+    found
+        .flatten()
+        .ok_or_else(|| Error::new(Code::ResourceNotFound, detail))
+}
+
+fn attribution(signed: &Signed) -> wire::Attribution {
+    wire::Attribution {
+        by: signed.by.clone(),
+        at: signed.at.into(),
+        reason: signed.reason.clone(),
+    }
+}
+
+pub(crate) fn finding(finding: &PolicyFinding) -> wire::PolicyFinding {
+    wire::PolicyFinding {
+        policy_id: finding.policy.clone(),
+        version: finding.version,
+        rule: finding.rule.clone(),
+        effect: finding.effect,
+        shadow: finding.is_shadow,
+        resource: finding.resource.as_ref().map(ToString::to_string),
+        detail: finding.detail.clone(),
+    }
+}
+
+fn moved(name: &ResourceName) -> String {
+    format!("{name} has changed since it was planned; plan again")
+}
+
+fn awaited(plan: &ChangePlan, now: Timestamp) -> String {
+    let owed = plan
+        .evaluation
+        .required
+        .iter()
+        .filter_map(|(policy, approvers)| {
+            let count = match gate::missing(plan, approvers, now) {
+                0 => return None,
+                1 => "1 more approval".to_owned(),
+                count => format!("{count} more approvals"),
+            };
+            let group = match approvers.group.is_empty() {
+                true => "any operator".to_owned(),
+                false => approvers.group.join(", "),
+            };
+            Some(format!("policy {policy} needs {count} from {group}"))
+        });
+    owed.collect::<Vec<_>>().join("; ")
+}
+
+fn detail(plan: &ChangePlan, now: Timestamp) -> String {
+    let gravest = plan.evaluation.findings.first().map(|finding| {
+        let of = finding
+            .resource
+            .as_ref()
+            .map(|name| format!("{name}: "))
+            .unwrap_or_default();
+        format!(
+            "{of}{} (policy {}, rule {})",
+            finding.detail, finding.policy, finding.rule
+        )
+    });
+    let text = match gate::status(plan, now) {
+        PlanStatus::Denied | PlanStatus::AwaitingWindow => gravest.unwrap_or_default(),
+        PlanStatus::AwaitingApproval => awaited(plan, now),
+        PlanStatus::Stale => plan.stale.as_ref().map(moved).unwrap_or_default(),
+        PlanStatus::Rejected => format!(
+            "{} rejected it",
+            plan.rejected.clone().unwrap_or_default().by
+        ),
+        PlanStatus::Draft => "it was not stored whole; plan again".to_owned(),
+        PlanStatus::Expired => "it has expired; plan again".to_owned(),
+        PlanStatus::Empty => "nothing changes".to_owned(),
+        PlanStatus::Approved => "it can be applied".to_owned(),
+        PlanStatus::Applying => "apply it again for the rest".to_owned(),
+        PlanStatus::Succeeded => return "all changes are applied".to_owned(),
+    };
+    match plan.applied {
+        0 => text,
+        applied => format!(
+            "{applied} of {} changes are applied; {text}",
+            plan.frozen.change_count()
+        ),
+    }
+}
+
+const fn code(status: PlanStatus) -> Code {
+    match status {
+        PlanStatus::Denied | PlanStatus::AwaitingWindow => Code::PolicyDenied,
+        PlanStatus::AwaitingApproval => Code::ApprovalRequired,
+        PlanStatus::Stale => Code::BaseMoved,
+        PlanStatus::Rejected => Code::PlanRejected,
+        _ => Code::PlanEnded,
+    }
+}
+
+/// Why a plan does not go on.
+pub(super) fn refusal(plan: &ChangePlan, now: Timestamp) -> Error {
+    Error::new(code(gate::status(plan, now)), detail(plan, now))
+}
+
+impl From<ControlRefusal> for Error {
+    fn from(refusal: ControlRefusal) -> Self {
+        match refusal {
+            ControlRefusal::Managed(collection) => Self::new(
+                Code::ManagedByManifest,
+                format!(
+                    "the collection {collection} manages it: change its manifest, or as an admin add force=true (--force-managed)"
+                ),
+            ),
+            ControlRefusal::TenantManaged(name) => Self::new(
+                Code::ManagedByManifest,
+                format!(
+                    "a manifest manages {name}; prune the tenant's manifests, and wait for the hold"
+                ),
+            ),
+            ControlRefusal::PlanNotFound => Self::new(
+                Code::PlanNotFound,
+                "there is no such plan, or it is no longer kept; plan again",
+            ),
+            ControlRefusal::Status(status) => {
+                Self::new(code(status), format!("the plan is {}", status.as_str()))
+            }
+            ControlRefusal::PolicyMoved => Self::new(
+                Code::PolicyMoved,
+                "policies kept changing while the plan was evaluated; try again",
+            ),
+            ControlRefusal::BaseMoved(name) => Self::new(Code::BaseMoved, moved(&name)),
+            ControlRefusal::OwnPlan => Self::new(
+                Code::ApprovalSelf,
+                "you are the author of the plan; somebody else has to approve it",
+            ),
+            ControlRefusal::NoApprover => Self::new(
+                Code::Forbidden,
+                "the token is in no group of approvers that the plan needs",
+            ),
+        }
+    }
+}
+
+/// Without its changes.
+pub(crate) fn plan(plan: &ChangePlan, now: Timestamp) -> wire::Plan {
+    let (frozen, each) = (&plan.frozen, limits::CHILD_PLAN_CHANGES.max);
+    let children = (0..)
+        .zip(&frozen.children)
+        .filter(|_| frozen.children.len() > 1)
+        .map(|(number, hash): (u64, _)| {
+            let share = |count: u32| u64::from(count).saturating_sub(number * each).min(each);
+            wire::ChildPlan {
+                hash: String::clone(hash),
+                change_count: share(frozen.change_count()),
+                applied_count: share(plan.applied),
+            }
+        });
+    wire::Plan {
+        plan_id: plan_id(&frozen.hash).to_owned(),
+        plan_hash: frozen.hash.clone(),
+        collection: frozen.collection.clone(),
+        status: gate::status(plan, now),
+        detail: detail(plan, now),
+        author: attribution(&plan.author),
+        source_ref: plan.source_ref.clone(),
+        expires_at: plan.expires_at.into(),
+        hold: frozen.hold.into(),
+        counts: frozen
+            .counts
+            .iter()
+            .map(|(action, count)| (action.as_str().to_owned(), *count))
+            .collect(),
+        change_count: frozen.change_count(),
+        applied_count: plan.applied,
+        children: children.collect(),
+        policy_version: plan.evaluation.policy_version,
+        findings: plan.evaluation.findings.iter().map(finding).collect(),
+        approvals: plan.approvals.iter().map(attribution).collect(),
+        rejected: plan.rejected.as_ref().map(attribution),
+        ..wire::Plan::default()
+    }
+}
+
+/// The first of `changes` that fit on a page.
+pub(crate) fn changes(
+    rights: &Rights,
+    changes: &[PlannedChange],
+    max: usize,
+) -> Vec<wire::PlanChange> {
+    let field = |(path, before, after): (String, Value, Value)| {
+        let hidden =
+            !rights.sees_payloads() && PAYLOADS.iter().any(|secret| path.starts_with(secret));
+        let [before, after] = [before, after].map(|value| {
+            Json::from_value(&value)
+                .ok()
+                .filter(|_| !hidden)
+                .unwrap_or_default()
+        });
+        wire::PlanField {
+            path,
+            before,
+            after,
+            hidden,
+        }
+    };
+    let mut bytes = 0;
+    let fitting = changes.iter().take(max).take_while(|change| {
+        bytes += size(change);
+        // A field takes several times its stored bytes here.
+        bytes < limits::PAGE_BYTES.longest() / 8
+    });
+    let shown = fitting.map(|change| wire::PlanChange {
+        resource: change.name.to_string(),
+        action: change.action,
+        base_version: change.version,
+        fields: document::difference(change.before.as_ref(), change.after.as_ref())
+            .into_iter()
+            .map(field)
+            .collect(),
+    });
+    shown.collect()
+}
+
+pub(crate) fn resource(rights: &Rights, row: &ResourceSpec) -> wire::ResourceSpec {
+    let desired = &row.desired;
+    wire::ResourceSpec {
+        resource: row.name.to_string(),
+        resource_id: row.resource_id.clone(),
+        tenant: row.name.tenant().map(str::to_owned),
+        collection: row.collection.clone(),
+        desired_state: wire::Manifest {
+            kind: Some(row.name.kind),
+            name: row.name.name.clone(),
+            spec: match rights.sees_payloads() || row.name.kind != ResourceKind::Schedule {
+                true => Json::from_stored(desired.spec.as_bytes()),
+                false => Json::null(),
+            },
+            provider: Some(desired.provider.clone()),
+            class: desired.class.clone(),
+            region: desired.region.clone(),
+            protect: Some(desired.protect),
+            orphan: Some(desired.orphan),
+            expected_version: None,
+        },
+        version: row.version,
+        spec_hash: spec_hash(Some(desired)),
+        plan_id: plan_id(&row.plan).to_owned(),
+        policy_version: row.policy_version,
+        updated: attribution(&row.updated),
+        held_until: row.held_until.map(Into::into),
+        drift: row.drift.as_ref().map(attribution),
+        pinned: row.pinned.clone(),
+    }
+}

@@ -1,0 +1,229 @@
+//! Calls about plans. A plan may span tenants and queues, so they are for tokens that reach all.
+
+use std::sync::Arc;
+
+use super::page_of;
+use crate::Api;
+use crate::access::Right;
+use crate::call::Call;
+use crate::control::applying::Decision;
+use crate::control::planning::Source;
+use crate::control::{person, shown};
+use crate::cursor::ListQuery;
+use crate::problem::{Code, Error};
+use crate::reply::Reply;
+use crate::routes::{Handler, Route, handler};
+use punctual_model::command::control::PlanReview;
+use punctual_state::control::Registry;
+use punctual_wire as wire;
+
+/// Calls that edit what a manifest may manage.
+const EDITS: &[&str] = &[
+    "putSchedule",
+    "patchSchedule",
+    "deleteSchedule",
+    "putQueue",
+    "deleteQueue",
+    "putTenant",
+    "putCalendar",
+    "deleteCalendar",
+];
+
+/// Gives such a call its parameter.
+pub(super) fn with_force(route: Route) -> Route {
+    let about = "For admins: changes it although a manifest manages it (else 409 `managed_by_manifest`), and records that as drift.";
+    match EDITS.contains(&route.id) {
+        true => route.param("force", "boolean", about),
+        false => route,
+    }
+}
+
+/// A repeat is known by the plan's hash, so there is no idempotency key.
+fn write(
+    pattern: &'static str,
+    id: &'static str,
+    handler: Handler,
+    summary: &'static str,
+) -> Route {
+    Route {
+        keyed: false,
+        ..Route::new("POST", pattern, id, handler)
+            .says("plans", summary)
+            .writes()
+            .needs(Right::Produce)
+    }
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let plans = |route: Route| {
+        route
+            .adds_work()
+            .gives::<wire::Plan>(201, "Stored; no object has changed.")
+            .gives::<wire::Plan>(200, "Empty or a dry run: not stored.")
+    };
+    let read = |pattern, id, handler: Handler, summary| {
+        Route::new("GET", pattern, id, handler)
+            .says("plans", summary)
+            .reads()
+    };
+    let mut rows = vec![
+        plans(write("/v1/plans", "createPlan", handler!(create), "Computes the changes from a collection to its manifests, and what policies say of them."))
+            .takes::<wire::CreatePlan>()
+            .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::PolicyMoved]),
+        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Makes a plan that goes back to earlier versions, and pins those that it replaces."))
+            .takes::<wire::CreateRollback>()
+            .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::BaseMoved]),
+        read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
+            .lists()
+            .param("collection", "string", "Only of this collection.")
+            .gives_page::<wire::Plan>("A page."),
+        read("/v1/plans/{plan}", "getPlan", handler!(get), "Reads a plan by its id or hash.")
+            .gives::<wire::Plan>(200, "The plan, without its changes.")
+            .refuses(&[Code::PlanNotFound]),
+        read("/v1/plans/{plan}/changes", "listPlanChanges", handler!(changes), "Lists the changes of a plan, in the order in which they are applied.")
+            .lists()
+            .gives_page::<wire::PlanChange>("A page.")
+            .refuses(&[Code::PlanNotFound]),
+    ];
+    rows.extend(decisions());
+    rows
+}
+
+fn decisions() -> [Route; 3] {
+    use Code::{
+        ApprovalRequired, ApprovalSelf, BaseMoved, PlanEnded, PlanHashMismatch, PlanNotFound,
+        PlanRejected, PolicyDenied,
+    };
+    let rows = [
+        write(
+            "/v1/plans/{plan}:approve",
+            "approvePlan",
+            handler!(approve),
+            "Adds the caller's approval of the plan's hash.",
+        )
+        .needs(Right::Operate)
+        .refuses(&[
+            PlanNotFound,
+            PlanHashMismatch,
+            PlanEnded,
+            PlanRejected,
+            BaseMoved,
+            ApprovalSelf,
+        ]),
+        write(
+            "/v1/plans/{plan}:reject",
+            "rejectPlan",
+            handler!(reject),
+            "Ends a plan; what is applied of it stays.",
+        )
+        .needs(Right::Operate)
+        .refuses(&[PlanNotFound, PlanHashMismatch, PlanEnded]),
+        write(
+            "/v1/plans/{plan}:apply",
+            "applyPlan",
+            handler!(apply),
+            "Applies changes for up to five seconds; call it again while the status is `applying`.",
+        )
+        .adds_work()
+        .refuses(&[
+            PlanNotFound,
+            PlanHashMismatch,
+            PlanEnded,
+            PlanRejected,
+            BaseMoved,
+            ApprovalRequired,
+            PolicyDenied,
+        ]),
+    ];
+    rows.map(|row| {
+        row.takes::<wire::PlanDecision>()
+            .gives::<wire::Plan>(200, "The plan.")
+    })
+}
+
+async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    created(
+        &api.create_plan(&call, Source::Manifests(call.body()?))
+            .await?,
+    )
+}
+
+async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    created(
+        &api.create_plan(&call, Source::History(call.body()?))
+            .await?,
+    )
+}
+
+fn created(plan: &wire::Plan) -> Result<Reply, Error> {
+    Reply::json(if plan.change_count == 0 { 200 } else { 201 }, plan)
+}
+
+async fn approve(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let decision = Decision::of(&api, &call)?;
+    decision.refresh().await?;
+    decision.record(PlanReview::Approve(person(&call))).await?;
+    get(api, call).await
+}
+
+async fn reject(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let decision = Decision::of(&api, &call)?;
+    if decision.plan()?.rejected.is_none() {
+        decision.record(PlanReview::Reject).await?;
+    }
+    get(api, call).await
+}
+
+async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Decision::of(&api, &call)?.apply().await?;
+    get(api, call).await
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let plan = shown::plan_row(api.state(&call).registry(), call.part("plan"))?;
+    Reply::json(200, &shown::plan(&plan, api.leader.now()))
+}
+
+async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let plans = api
+        .long_read(|api| Ok(Registry(api.replica.view().0.as_ref()).plans()?))
+        .await?;
+    let (wanted, now) = (query.filter("collection"), api.leader.now());
+    let plans = plans
+        .iter()
+        .rev()
+        .filter(|plan| wanted.is_none_or(|name| name == plan.frozen.collection));
+    page_of(
+        &query,
+        plans.map(|plan| (descending(plan.revision.number()), shown::plan(plan, now))),
+    )
+}
+
+/// A name by which larger numbers come first.
+pub(super) fn descending(number: u64) -> String {
+    format!("{:020}", u64::MAX - number)
+}
+
+/// A page ends with a part of the plan.
+async fn changes(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let from = query
+        .position
+        .as_deref()
+        .and_then(<[u8]>::first_chunk)
+        .map_or(0, |bytes| u32::from_be_bytes(*bytes));
+    let (view, ..) = api.replica.view();
+    let registry = Registry(view.as_ref());
+    let plan = shown::plan_row(registry, call.part("plan"))?;
+    let items = shown::changes(
+        &call.rights,
+        &registry.part_from(&plan, from)?,
+        query.page_size,
+    );
+    let next = from.saturating_add(u32::try_from(items.len()).unwrap_or(u32::MAX));
+    let next_cursor = query.next(
+        (from < next && next < plan.frozen.change_count()).then(|| next.to_be_bytes().to_vec()),
+    );
+    Reply::json(200, &wire::Page { items, next_cursor })
+}

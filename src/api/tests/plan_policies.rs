@@ -1,0 +1,308 @@
+//! Policies and approvals. Tests begin on a Sunday at 08:00 UTC.
+
+use serde_json::{Value, json};
+
+use super::plans::{Person, job, jobs, with};
+use crate::testing::each;
+use punctual_base::time::Millis;
+
+async fn policy(admin: &Person, name: &str, spec: Value) -> Value {
+    let body = json!({"collection": "policies", "manifests": [{"kind": "Policy", "name": name, "spec": spec}]});
+    let plan = admin.ask("POST", "/v1/plans", body).await.body;
+    assert_eq!(admin.decide("apply", &plan).await, "succeeded");
+    plan
+}
+
+#[tokio::test]
+async fn each_rule_denies_what_breaks_it_and_nothing_else() {
+    let admin = Person::admin().await;
+    let manifest = with(
+        job("a", 0),
+        "spec",
+        json!({"rule": {"cron": "0,50 1,2 * * *"}, "labels": {"team": "x"}, "payload": {"argv": ["rm", "-r"]}}),
+    );
+    for (rule, passes, denies) in [
+        (
+            "require",
+            json!(["spec.labels.team"]),
+            json!(["spec.description"]),
+        ),
+        ("min_interval", json!("10m"), json!("11m")),
+        ("allowed_providers", json!(["native"]), json!(["pg-*"])),
+        (
+            "allowed_names",
+            json!(["x", "default/*"]),
+            json!(["billing/*"]),
+        ),
+        ("allowed_commands", json!(["rm *"]), json!(["rm"])),
+        ("denied_commands", json!(["*sudo*"]), json!(["* -r*"])),
+        ("max_resources", json!(1), json!(0)),
+        ("max_changes", json!(1), json!(0)),
+    ] {
+        policy(&admin, "p", json!({"rules": {rule: passes}})).await;
+        let plan = admin.plan(json!([manifest]), &[]).await;
+        assert_eq!(plan["status"], "approved", "{rule}");
+        // The stricter version comes between plan and apply.
+        policy(&admin, "p", json!({"rules": {rule: denies}})).await;
+        assert_eq!(
+            admin.decide("apply", &plan).await,
+            "policy_denied",
+            "{rule}"
+        );
+        assert_eq!(
+            admin.plan(json!([manifest]), &[]).await["findings"][0]["rule"],
+            rule
+        );
+    }
+}
+
+#[tokio::test]
+async fn each_selector_narrows_a_policy_and_a_test_stores_nothing() {
+    let admin = Person::admin().await;
+    let manifest = with(
+        with(job("a", 0), "class", json!("prod")),
+        "region",
+        json!("eu"),
+    );
+    admin
+        .apply(
+            json!([with(manifest, "spec.labels.team", json!("pay"))]),
+            &[],
+        )
+        .await;
+    for (selector, inside, outside) in [
+        ("collections", json!(["c"]), json!(["d"])),
+        ("tenants", json!(["def*"]), json!(["t"])),
+        ("kinds", json!(["Schedule"]), json!(["Queue"])),
+        ("classes", json!(["prod"]), json!(["eu"])),
+        ("regions", json!(["eu"]), json!(["prod"])),
+        ("providers", json!(["native"]), json!(["pg"])),
+        (
+            "labels",
+            json!({"team": "p*"}),
+            json!({"team": "p*", "tier": "*"}),
+        ),
+        ("actions", json!(["create"]), json!(["delete"])),
+    ] {
+        for (value, count) in [(inside, 1), (outside, 0)] {
+            let spec =
+                json!({"status": "draft", "scope": {selector: value}, "rules": {"max_changes": 0}});
+            let tested = admin
+                .ask("POST", "/v1/policies:test", json!({"spec": spec}))
+                .await
+                .must(200)
+                .body;
+            assert_eq!(
+                tested["plans"][0]["findings"].as_array().unwrap().len(),
+                count,
+                "{selector}"
+            );
+        }
+    }
+    assert_eq!(admin.get("/v1/policies").await["items"], json!([]));
+}
+
+#[tokio::test]
+async fn only_an_active_version_that_has_taken_effect_is_enforced() {
+    let admin = Person::admin().await;
+    let strict = json!({"rules": {"max_changes": 0}});
+    let first = policy(&admin, "undone", strict.clone()).await;
+    admin.roll_back(json!({"plan": first["plan_id"]})).await;
+    for (hour, status, shadow) in [
+        (1, "draft", Value::Null),
+        (2, "shadow", json!(true)),
+        (3, "retired", Value::Null),
+    ] {
+        policy(&admin, "p", with(strict.clone(), "status", json!(status))).await;
+        assert_eq!(
+            admin.apply(jobs(1, hour), &[]).await["findings"][0]["shadow"],
+            shadow
+        );
+    }
+    policy(&admin, "p", strict).await;
+    policy(&admin, "p", json!({"effective_at": "2026-03-01T09:00:00Z"})).await;
+    let plan = admin.plan(jobs(1, 4), &[]).await;
+    assert_eq!(admin.decide("apply", &plan).await, "policy_denied");
+    admin.0.wait(Millis::hours(1));
+    assert_eq!(admin.decide("apply", &plan).await, "succeeded");
+    assert_eq!(
+        each(
+            admin.get("/v1/policies").await["items"].as_array().unwrap(),
+            "status"
+        ),
+        ["active", "retired", "retired"]
+    );
+}
+
+#[tokio::test]
+async fn a_policy_that_nobody_could_satisfy_is_refused() {
+    let admin = Person::admin().await;
+    for (rules, place) in [
+        (
+            json!({"approvers": {"group": ["Ada Lovelace"]}}),
+            "approvers/group/0",
+        ),
+        (
+            json!({"approvers": {"group": ["ada"], "count": 2}}),
+            "approvers/count",
+        ),
+        (json!({"allowed_names": []}), "allowed_names"),
+        (
+            json!({"windows": [{"cron": "0 0 30 2 *", "duration": "1h"}]}),
+            "windows/0/cron",
+        ),
+    ] {
+        let problem = admin
+            .plan(
+                json!([{"kind": "Policy", "name": "p", "spec": {"rules": rules}}]),
+                &[],
+            )
+            .await;
+        assert_eq!(
+            problem["errors"][0]["pointer"],
+            format!("/manifests/0/spec/rules/{place}")
+        );
+    }
+}
+
+#[tokio::test]
+async fn changes_wait_for_their_window() {
+    let admin = Person::admin().await;
+    policy(&admin, "p", json!({"rules": {"windows": [{"cron": "0 10 * * *", "time_zone": "Europe/Berlin", "duration": "1h"}]}})).await;
+    let early = admin.plan(json!([job("a", 1)]), &[]).await;
+    assert!(
+        early["detail"]
+            .as_str()
+            .unwrap()
+            .contains("opens at 2026-03-01T09:00"),
+        "{early:#}"
+    );
+    assert_eq!(admin.decide("apply", &early).await, "policy_denied");
+    admin.0.wait(Millis::hours(1));
+    assert_eq!(admin.decide("apply", &early).await, "succeeded");
+    let late = admin.plan(json!([job("b", 1)]), &[]).await;
+    admin.0.wait(Millis::hours(1));
+    assert_eq!(admin.decide("apply", &late).await, "policy_denied");
+}
+
+#[tokio::test]
+async fn a_large_blast_radius_needs_approval() {
+    let admin = Person::admin().await;
+    policy(&admin, "p", json!({"rules": {"max_percent": 30, "max_deletes": 3, "approvers": {"only_over_limits": true}}})).await;
+    admin.apply(jobs(10, 1), &[]).await;
+    assert_eq!(
+        admin.plan(jobs(7, 1), &["prune"]).await["status"],
+        "approved"
+    );
+    let plan = admin.plan(jobs(6, 1), &["prune"]).await;
+    assert_eq!(
+        each(plan["findings"].as_array().unwrap(), "rule"),
+        ["approvers", "max_deletes", "max_percent"]
+    );
+    assert_eq!(admin.decide("apply", &plan).await, "approval_required");
+    assert_eq!(
+        admin
+            .hire("ada", "operator")
+            .await
+            .decide("approve", &plan)
+            .await,
+        "approved"
+    );
+    assert_eq!(admin.decide("apply", &plan).await, "succeeded");
+}
+
+#[tokio::test]
+async fn approvals_are_of_other_people_of_one_hash_and_for_a_time() {
+    let admin = Person::admin().await;
+    let hire = |name| admin.hire(name, "operator");
+    let (ada, bob, cy, eve) = (
+        hire("sre-ada").await,
+        hire("sre-bob").await,
+        hire("sre-cy").await,
+        hire("eve").await,
+    );
+    policy(
+        &admin,
+        "p",
+        json!({"rules": {"approvers": {"group": ["sre-*"], "count": 2, "expires_after": "1h"}}}),
+    )
+    .await;
+    let plan = ada.plan(jobs(1, 1), &[]).await;
+    for (person, alias, answer) in [
+        (&ada, "sre-1", "approval_self"),
+        (&eve, "sre-2", "forbidden"),
+        (&bob, "sre-3", "awaiting_approval"),
+    ] {
+        let minted = person
+            .ask("POST", "/v1/tokens:mint", json!({"token": alias}))
+            .await
+            .must(201)
+            .body;
+        assert_eq!(person.decide("approve", &plan).await, answer);
+        assert_eq!(
+            Person(admin.0.clone(), minted["secret"].as_str().unwrap().into())
+                .decide("approve", &plan)
+                .await,
+            answer
+        );
+    }
+    assert_eq!(cy.decide("approve", &plan).await, "approved");
+    let edited = ada.plan(jobs(1, 2), &[]).await;
+    assert_eq!(ada.decide("apply", &edited).await, "approval_required");
+    assert_eq!(
+        ada.decide(
+            "apply",
+            &with(edited.clone(), "plan_hash", plan["plan_hash"].clone())
+        )
+        .await,
+        "plan_hash_mismatch"
+    );
+    assert_eq!(bob.decide("reject", &edited).await, "rejected");
+    assert_eq!(cy.decide("approve", &edited).await, "plan_rejected");
+    admin.0.wait(Millis::hours(1));
+    assert_eq!(ada.decide("apply", &plan).await, "approval_required");
+    tokio::join!(bob.decide("approve", &plan), cy.decide("approve", &plan));
+    assert_eq!(ada.decide("apply", &plan).await, "succeeded");
+    let old = ada.plan(jobs(1, 3), &[]).await;
+    admin.0.wait(Millis::days(7));
+    assert_eq!(bob.decide("approve", &old).await, "plan_ended");
+}
+
+#[tokio::test]
+async fn an_approval_outlives_a_moved_base_if_the_diff_is_the_same_and_is_spent_once() {
+    let admin = Person::admin().await;
+    let (ada, bob) = (
+        admin.hire("ada", "operator").await,
+        admin.hire("bob", "operator").await,
+    );
+    admin.apply(jobs(1, 1), &[]).await;
+    let asking = |name: &str| json!({"scope": {"kinds": ["Schedule"]}, "rules": {"approvers": {"group": [name]}}});
+    policy(&admin, "p", asking("ada")).await;
+    let plan = admin.plan(jobs(1, 2), &[]).await;
+    assert_eq!(ada.decide("approve", &plan).await, "approved");
+    let force = |hour| {
+        admin.ask(
+            "PUT",
+            "/v1/tenants/default/schedules/j0000?force=true",
+            job("", hour)["spec"].clone(),
+        )
+    };
+    force(5).await.must(200);
+    assert_eq!(admin.decide("apply", &plan).await, "base_moved");
+    assert_eq!(
+        admin.plan(jobs(1, 2), &[]).await["status"],
+        "awaiting_approval"
+    );
+    force(1).await.must(200);
+    assert_eq!(admin.plan(jobs(1, 2), &[]).await["status"], "approved");
+    policy(&admin, "q", asking("bob")).await;
+    assert_eq!(admin.decide("apply", &plan).await, "approval_required");
+    assert_eq!(bob.decide("approve", &plan).await, "approved");
+    assert_eq!(admin.decide("apply", &plan).await, "succeeded");
+    force(1).await.must(200);
+    let again = admin.plan(jobs(1, 2), &[]).await;
+    assert_eq!(
+        (&again["plan_hash"], &again["approvals"]),
+        (&plan["plan_hash"], &json!([]))
+    );
+}

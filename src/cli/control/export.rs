@@ -1,0 +1,225 @@
+//! `punctual export`: one YAML file for each object.
+//!
+//! Invariant: adopting what was exported changes no object.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::files::checker;
+use super::lists::all;
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use punctual_api::control::manifest::SET_BY_SERVER;
+use punctual_client::{Call, Client, Error, Method};
+use punctual_model::control::{NATIVE, ResourceName};
+use punctual_wire::{Json, Manifest, ResourceKind};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Export {
+    /// Where the files go; none is overwritten.
+    dir: PathBuf,
+    /// The manifests of this collection, instead of the objects that are not managed.
+    #[arg(long, short, value_name = "NAME")]
+    collection: Option<String>,
+    /// Only resources whose kind and name begin so, such as Schedule/billing/.
+    #[arg(
+        long,
+        value_name = "TEXT",
+        default_value = "",
+        hide_default_value = true
+    )]
+    prefix: String,
+}
+
+fn blind() -> Failure {
+    Failure::other(
+        "the token does not see payloads, so the manifests would lack them; use one that does",
+    )
+}
+
+impl Export {
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let managed = all(async |size, cursor| {
+            client
+                .list_resources(self.collection.as_deref(), size, cursor)
+                .await
+        })
+        .await?;
+        let managed = managed
+            .into_iter()
+            .filter(|row| row.resource.starts_with(&self.prefix));
+        let manifests: Vec<Manifest> = match self.collection {
+            Some(_) => managed
+                .filter(|row| row.held_until.is_none())
+                .map(|row| row.desired_state)
+                .collect(),
+            None => {
+                self.unmanaged(client, &managed.map(|row| row.resource).collect())
+                    .await?
+            }
+        };
+        if manifests.iter().any(|manifest| manifest.spec.is_null()) {
+            return Err(blind());
+        }
+        let mut paths = Vec::new();
+        for manifest in &manifests {
+            let kind = manifest.kind.unwrap_or_default().as_str().to_lowercase();
+            let path = self.dir.join(format!("{kind}/{}.yaml", manifest.name));
+            if path.exists() || manifest.name.split('/').any(|part| part == "..") {
+                return Err(Failure::usage(format!(
+                    "{} exists; export into another directory",
+                    path.display()
+                )));
+            }
+            paths.push(path);
+        }
+        for (path, manifest) in paths.iter().zip(&manifests) {
+            let file = path
+                .parent()
+                .map_or(Ok(()), fs::create_dir_all)
+                .and_then(|()| fs::File::create_new(path));
+            let written = file.and_then(|mut file| file.write_all(yaml(manifest).as_bytes()));
+            written.map_err(|why| {
+                Failure::other(format!("{} cannot be written: {why}", path.display()))
+            })?;
+        }
+        match output.is_json() {
+            true => output.json(&json!({"files": paths.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>()})),
+            false => paths.iter().for_each(|path| output.line(&path.to_string_lossy())),
+        }
+        Ok(Code::Ok)
+    }
+
+    async fn unmanaged(
+        &self,
+        client: &Client,
+        managed: &BTreeSet<String>,
+    ) -> Result<Vec<Manifest>, Failure> {
+        let ((checker, _), mut manifests) = (checker()?, Vec::new());
+        for (name, mut object) in self.objects(client).await? {
+            let resource = name.to_string();
+            if managed.contains(&resource)
+                || !resource.starts_with(&self.prefix)
+                || object["status"]["state"] == "completed"
+            {
+                continue;
+            }
+            if object["view"] == "basic" {
+                return Err(blind());
+            }
+            if let Some(fields) = object.as_object_mut() {
+                fields.retain(|field, _| !SET_BY_SERVER.contains(&field.as_str()));
+            }
+            let spec = checker.canonical(&name, &object).map_err(|error| {
+                Failure::other(format!("{name} cannot be a manifest: {}", error.detail))
+            })?;
+            // These come into being by themselves.
+            if spec != "{}" || (name.kind != ResourceKind::Queue && name.name != "default") {
+                manifests.push(Manifest {
+                    kind: Some(name.kind),
+                    name: name.name,
+                    spec: Json::from_stored(spec.as_bytes()),
+                    ..Manifest::default()
+                });
+            }
+        }
+        Ok(manifests)
+    }
+
+    /// As the lists of the API show them.
+    async fn objects(&self, client: &Client) -> Result<Vec<(ResourceName, Value)>, Error> {
+        let list = async |kind: ResourceKind, path: &str, owner: &str, field: &str| {
+            let view = (kind == ResourceKind::Schedule).then_some("full");
+            let call = Call::new(Method::Get, format!("/v1/{path}")).query("view", view);
+            let items: Vec<Value> = all(async |size, cursor| {
+                client
+                    .call(
+                        call.clone()
+                            .query("page_size", size)
+                            .query("cursor", cursor),
+                    )
+                    .await
+            })
+            .await?;
+            let named = |item: Value| {
+                (
+                    ResourceName::new(
+                        kind,
+                        format!("{owner}{}", item[field].as_str().unwrap_or_default()),
+                    ),
+                    item,
+                )
+            };
+            Ok::<Vec<_>, Error>(items.into_iter().map(named).collect())
+        };
+        let mut objects = list(ResourceKind::Queue, "queues", "", "queue").await?;
+        for (tenant, object) in list(ResourceKind::Tenant, "tenants", "", "tenant").await? {
+            let owner = format!("{}/", tenant.name);
+            for (kind, noun, field) in [
+                (ResourceKind::Schedule, "schedules", "schedule_id"),
+                (ResourceKind::Calendar, "calendars", "calendar"),
+            ] {
+                let begin = ResourceName::new(kind, &owner).to_string();
+                if begin.starts_with(&self.prefix) || self.prefix.starts_with(&begin) {
+                    objects.extend(
+                        list(kind, &format!("tenants/{owner}{noun}"), &owner, field).await?,
+                    );
+                }
+            }
+            objects.push((tenant, object));
+        }
+        Ok(objects)
+    }
+}
+
+pub(super) fn yaml(manifest: &Manifest) -> String {
+    let (fields, mut text) = (
+        serde_json::to_value(manifest).unwrap_or_default(),
+        String::new(),
+    );
+    for name in [
+        "kind", "name", "provider", "class", "region", "protect", "orphan", "spec",
+    ] {
+        match &fields[name] {
+            Value::Null | Value::Bool(false) => {}
+            value if name == "provider" && value == NATIVE => {}
+            value => member(name, value, 0, &mut text),
+        }
+    }
+    text
+}
+
+fn member(name: &str, value: &Value, indent: usize, text: &mut String) {
+    text.push_str(&format!("{:indent$}{}:", "", flow(&name.into())));
+    match value.as_object().filter(|members| !members.is_empty()) {
+        None => text.push_str(&format!(" {}\n", flow(value))),
+        Some(members) => {
+            text.push('\n');
+            members
+                .iter()
+                .for_each(|(name, value)| member(name, value, indent + 2, text));
+        }
+    }
+}
+
+/// JSON, which is YAML too; a word that no version of YAML reads as something else stands bare.
+fn flow(value: &Value) -> String {
+    const SPECIAL: [&str; 9] = ["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
+    let is_bare = |text: &&str| {
+        text.starts_with(|c: char| c.is_ascii_alphabetic())
+            && text
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
+            && !SPECIAL.contains(&text.to_lowercase().as_str())
+    };
+    value
+        .as_str()
+        .filter(is_bare)
+        .map_or_else(|| value.to_string(), str::to_owned)
+}

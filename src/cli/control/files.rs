@@ -1,0 +1,179 @@
+//! Reads a directory of manifests, and finds the line and column of what is wrong in it.
+//!
+//! Invariant: it is read whole or not at all. A file that was passed over would look like a deletion.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::import::manifests::{self, Document};
+use punctual_api::control::manifest::Checker;
+use punctual_api::control::schema::json_schema;
+use punctual_base::rt::SystemClock;
+use punctual_base::time::{Clock, Timestamp};
+use punctual_calendar::ZoneData;
+use punctual_wire::{FieldError, Manifest, limits};
+
+/// Ends circles of links too.
+const DEPTH_MAX: usize = 32;
+const OCCURRENCES_SHOWN: usize = 5;
+
+#[derive(Default)]
+pub(super) struct Manifests {
+    pub(super) manifests: Vec<Manifest>,
+    /// Of each of them.
+    origins: Vec<(PathBuf, Document)>,
+}
+
+/// Names that begin with a dot are left out, as `.git` must be.
+fn files(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Failure> {
+    let unreadable =
+        |why: io::Error| Failure::usage(format!("{} cannot be read: {why}", path.display()));
+    if !fs::metadata(path).map_err(unreadable)?.is_dir() {
+        let is_manifest = |ending: &std::ffi::OsStr| {
+            ["yaml", "yml", "json", "toml"]
+                .iter()
+                .any(|known| ending.eq_ignore_ascii_case(known))
+        };
+        if depth == 0 || path.extension().is_some_and(is_manifest) {
+            found.push(path.to_owned());
+        }
+        return Ok(());
+    }
+    if depth > DEPTH_MAX {
+        return Err(Failure::usage(format!(
+            "{} lies more than {DEPTH_MAX} directories deep",
+            path.display()
+        )));
+    }
+    for entry in fs::read_dir(path).map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        if !entry.file_name().as_encoded_bytes().starts_with(b".") {
+            files(&entry.path(), depth + 1, found)?;
+        }
+    }
+    Ok(())
+}
+
+fn text_of(path: &Path) -> io::Result<String> {
+    let max = limits::BODY_BYTES.max;
+    let text = io::read_to_string(io::Read::take(fs::File::open(path)?, max + 1))?;
+    match text.len() > limits::BODY_BYTES.longest() {
+        true => Err(io::Error::other(format!("it has more than {max} bytes"))),
+        false => Ok(text),
+    }
+}
+
+fn mistake(path: &Path, document: &Document, pointer: &str, detail: &str) -> String {
+    let (line, column) = document.place_of(pointer);
+    let field = pointer
+        .strip_prefix('/')
+        .map(|field| field.replace('/', ".") + ": ")
+        .unwrap_or_default();
+    format!("{}:{line}:{column}: {field}{detail}", path.display())
+}
+
+impl Manifests {
+    pub(super) fn read(dir: &Path) -> Result<Self, Failure> {
+        let (mut paths, mut read, mut wrong) = (Vec::new(), Self::default(), Vec::new());
+        files(dir, 0, &mut paths)?;
+        paths.sort();
+        for path in paths {
+            let is_toml = path
+                .extension()
+                .is_some_and(|ending| ending.eq_ignore_ascii_case("toml"));
+            let documents = text_of(&path)
+                .map_err(|why| format!(" cannot be read: {why}"))
+                .and_then(|text| {
+                    manifests::read(&text, is_toml)
+                        .map_err(|((line, column), why)| format!(":{line}:{column}: {why}"))
+                });
+            let documents = documents.map_err(|why| wrong.push(format!("{}{why}", path.display())));
+            for document in documents.unwrap_or_default() {
+                match punctual_api::body::read(document.json().to_string().as_bytes()) {
+                    Ok(manifest) => {
+                        read.manifests.push(manifest);
+                        read.origins.push((path.clone(), document));
+                    }
+                    Err(error) if error.errors.is_empty() => {
+                        wrong.push(mistake(&path, &document, "", &error.detail))
+                    }
+                    Err(error) => wrong.extend(
+                        error
+                            .errors
+                            .iter()
+                            .map(|place| mistake(&path, &document, &place.pointer, &place.detail)),
+                    ),
+                }
+            }
+        }
+        match wrong.is_empty() {
+            true => Ok(read),
+            false => Err(Failure::usage(wrong.join("\n"))),
+        }
+    }
+
+    /// Errors at places such as `/manifests/3/spec/rule`, by file, line and column.
+    pub(super) fn blame(&self, errors: &[FieldError]) -> Failure {
+        let placed = |error: &FieldError| {
+            let rest = error.pointer.strip_prefix("/manifests/")?;
+            let (index, pointer) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            let (path, document) = self.origins.get(index.parse::<usize>().ok()?)?;
+            Some(mistake(path, document, pointer, &error.detail))
+        };
+        let lines = errors.iter().map(|error| {
+            placed(error).unwrap_or_else(|| format!("{}: {}", error.pointer, error.detail))
+        });
+        Failure::usage(lines.collect::<Vec<_>>().join("\n"))
+    }
+}
+
+/// With this program's zone data, and the time that it goes by.
+pub(super) fn checker() -> Result<(Checker, Timestamp), Failure> {
+    let now = SystemClock.wall();
+    Ok((
+        Checker::new(ZoneData::bundled(), now).map_err(|error| Failure::other(error.detail))?,
+        now,
+    ))
+}
+
+/// Without `dir`: prints the schema.
+pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Failure> {
+    let Some(dir) = dir else {
+        output.json(&json_schema());
+        return Ok(Code::Ok);
+    };
+    let (read, (checker, now)) = (Manifests::read(dir)?, checker()?);
+    let all = checker
+        .all(&read.manifests)
+        .map_err(|error| read.blame(&error.errors))?;
+    let rows = all.iter().map(|(name, (_, state))| {
+        let rule = checker
+            .definition(name, &state.spec)
+            .ok()
+            // Only the server knows which days a calendar excludes.
+            .filter(|defined| defined.spec.rule.calendars.is_empty())
+            .map(|defined| defined.compiled);
+        let next = |after: &Timestamp| Some(rule.as_ref()?.next(*after)?.nominal);
+        let times = std::iter::successors(next(&now), next).take(OCCURRENCES_SHOWN);
+        (
+            name.to_string(),
+            times.map(|at| at.to_string()).collect::<Vec<_>>(),
+        )
+    });
+    if output.is_json() {
+        let items: Vec<_> = rows
+            .map(|(name, next)| serde_json::json!({"resource": name, "next": next}))
+            .collect();
+        output.json(&serde_json::json!({"items": items}));
+    } else {
+        let rows: Vec<_> = rows
+            .map(|(name, next)| vec![name, next.join(" ").replace(".000Z", "Z")])
+            .collect();
+        output.table(&["VALID", "NEXT"], &rows);
+    }
+    Ok(Code::Ok)
+}

@@ -1,0 +1,264 @@
+//! `punctual plans …`, `punctual resource …` and `punctual policy …`
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+
+use super::export::yaml;
+use super::files::{Manifests, checker};
+use super::shown::{self, Form};
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::paging::{self, PageArgs};
+use punctual_client::{Answer, Client, Error};
+use punctual_wire::{Page, Plan, PolicyVersion, ResourceKind, ResourceSpec, TestPolicy};
+
+/// Every item of a list.
+pub(super) async fn all<T>(
+    fetch: impl AsyncFn(Option<u32>, Option<&str>) -> Result<Answer<Page<T>>, Error>,
+) -> Result<Vec<T>, Error> {
+    let (mut items, mut cursor) = (Vec::new(), None::<String>);
+    loop {
+        let page = fetch(Some(1_000), cursor.as_deref()).await?.value;
+        items.extend(page.items);
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            return Ok(items);
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Listing {
+    /// Only of this collection.
+    #[arg(long, short, value_name = "NAME")]
+    collection: Option<String>,
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Plans {
+    /// Show them, newest first.
+    List(Listing),
+    /// Show one with all its changes.
+    Get {
+        /// Its id or hash.
+        plan: String,
+        /// How it is printed.
+        #[arg(long, value_enum, default_value_t)]
+        format: Form,
+    },
+}
+
+impl Plans {
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        match &self {
+            Self::List(Listing { collection, page }) => {
+                let fetch = |size, cursor: Option<String>| async move {
+                    client
+                        .list_plans(collection.as_deref(), Some(size), cursor.as_deref())
+                        .await
+                };
+                let row = |plan: &Plan| {
+                    let (at, counts) = (plan.author.at.to_string(), shown::counts(plan));
+                    [
+                        &plan.plan_id,
+                        &plan.collection,
+                        plan.status.as_str(),
+                        &plan.author.by,
+                        &at,
+                        &counts,
+                    ]
+                    .map(str::to_owned)
+                    .to_vec()
+                };
+                paging::list(
+                    page,
+                    output,
+                    &["PLAN", "COLLECTION", "STATUS", "BY", "AT", "CHANGES"],
+                    fetch,
+                    row,
+                )
+                .await?;
+            }
+            Self::Get { plan, format } => {
+                let plan = client.get_plan(plan).await?.value;
+                let changes = all(async |size, cursor| {
+                    client
+                        .list_plan_changes(&plan.plan_hash, size, cursor)
+                        .await
+                })
+                .await?;
+                shown::print(&Plan { changes, ..plan }, *format, output);
+            }
+        }
+        Ok(Code::Ok)
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Resources {
+    /// Show them, by kind and name.
+    List(Listing),
+    /// Show one with its manifest.
+    Get {
+        /// Kind and name, such as Schedule/billing/close-day.
+        resource: String,
+    },
+    /// Show the versions of one, newest first.
+    History {
+        /// Kind and name, such as Schedule/billing/close-day.
+        resource: String,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+}
+
+fn facts(row: &ResourceSpec) -> [(&'static str, String); 7] {
+    let held = row
+        .held_until
+        .map(|until| format!("pruned, held until {until}"));
+    let drift = row
+        .drift
+        .as_ref()
+        .map(|drift| format!("drifted: forced by {} at {}", drift.by, drift.at));
+    [
+        ("resource", row.resource.clone()),
+        ("collection", row.collection.clone()),
+        ("version", row.version.to_string()),
+        ("plan", row.plan_id.clone()),
+        ("by", row.updated.by.clone()),
+        ("at", row.updated.at.to_string()),
+        ("note", held.or(drift).unwrap_or_default()),
+    ]
+}
+
+impl Resources {
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let headings = [
+            "RESOURCE",
+            "COLLECTION",
+            "VERSION",
+            "PLAN",
+            "BY",
+            "AT",
+            "NOTE",
+        ];
+        let row = |row: &ResourceSpec| facts(row).map(|(_, value)| value).to_vec();
+        match &self {
+            Self::List(Listing { collection, page }) => {
+                let fetch = |size, cursor: Option<String>| async move {
+                    client
+                        .list_resources(collection.as_deref(), Some(size), cursor.as_deref())
+                        .await
+                };
+                paging::list(page, output, &headings, fetch, row).await?;
+            }
+            Self::History { resource, page } => {
+                let fetch = |size, cursor: Option<String>| async move {
+                    client
+                        .list_resource_versions(resource, Some(size), cursor.as_deref())
+                        .await
+                };
+                paging::list(page, output, &headings, fetch, row).await?;
+            }
+            Self::Get { resource } => output.answer(&client.get_resource(resource).await?, |row| {
+                let hashes = [
+                    ("hash", row.spec_hash.clone()),
+                    ("pinned", row.pinned.join(" ")),
+                ];
+                output.record(&[facts(row).as_slice(), &hashes].concat());
+                output.block(&yaml(&row.desired_state));
+            }),
+        }
+        Ok(Code::Ok)
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Policies {
+    /// Show them, with versions that take effect later.
+    List(PageArgs),
+    /// Show what a policy would have said of the latest plans.
+    Test {
+        /// A file with one manifest of kind Policy.
+        file: PathBuf,
+        /// How many plans [default: 20].
+        #[arg(long, value_name = "N")]
+        last: Option<u32>,
+    },
+}
+
+impl Policies {
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        match self {
+            Self::List(page) => {
+                let fetch = |size, cursor: Option<String>| async move {
+                    client.list_policies(Some(size), cursor.as_deref()).await
+                };
+                let row = |row: &PolicyVersion| {
+                    vec![
+                        row.policy_id.clone(),
+                        row.version.to_string(),
+                        row.status.as_str().to_owned(),
+                        row.effective_at.to_string(),
+                    ]
+                };
+                paging::list(
+                    &page,
+                    output,
+                    &["POLICY", "VERSION", "STATUS", "EFFECTIVE"],
+                    fetch,
+                    row,
+                )
+                .await?;
+            }
+            Self::Test { file, last } => test(&file, last, client, output).await?,
+        }
+        Ok(Code::Ok)
+    }
+}
+
+async fn test(
+    file: &Path,
+    last: Option<u32>,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let read = Manifests::read(file)?;
+    checker()?
+        .0
+        .all(&read.manifests)
+        .map_err(|error| read.blame(&error.errors))?;
+    let mut policies = read
+        .manifests
+        .iter()
+        .filter(|manifest| manifest.kind == Some(ResourceKind::Policy));
+    let (Some(policy), None) = (policies.next(), policies.next()) else {
+        return Err(Failure::usage(format!(
+            "{} must hold exactly one manifest of kind Policy",
+            file.display()
+        )));
+    };
+    let body = TestPolicy {
+        spec: policy.spec.parse().unwrap_or_default(),
+        last,
+    };
+    output.answer(&client.test_policy(&body).await?, |tested| {
+        let rows = tested.plans.iter().flat_map(|plan| {
+            let said = plan
+                .findings
+                .iter()
+                .map(shown::finding)
+                .chain(plan.findings.is_empty().then(|| "passes".to_owned()));
+            said.map(|text| vec![plan.plan_id.clone(), plan.collection.clone(), text])
+        });
+        output.table(
+            &["PLAN", "COLLECTION", "FINDING"],
+            &rows.collect::<Vec<_>>(),
+        );
+    });
+    Ok(())
+}

@@ -1,0 +1,316 @@
+//! `punctual validate|plan|diff|apply|adopt|approve|reject|rollback|export`, and the nouns `plans`, `resource` and `policy`.
+//!
+//! Invariants:
+//! 1. Nothing is decided here: the server computes the plan from the manifests as they were read.
+//! 2. For [`VERBS`] the exit codes 2 to 5 say what became of a plan, so every other failure is 1.
+
+mod export;
+mod files;
+mod lists;
+mod shown;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::exit::Code;
+use super::failure::Failure;
+use super::output::Output;
+use files::Manifests;
+use punctual_client::{Client, Error};
+use punctual_wire::{CreatePlan, CreateRollback, Plan, PlanDecision, PlanStatus, Span};
+use shown::Form;
+
+/// Commands with the exit codes of [`CODES`].
+pub(super) const VERBS: [&str; 5] = ["plan", "diff", "apply", "adopt", "rollback"];
+const CODES: &str = "Exit codes: 0 no changes, or applied; 1 failed; 2 changes; 3 needs approval; 4 denied; 5 stale.";
+const CHANGES: Code = Code::Usage;
+const NEEDS_APPROVAL: Code = Code::NotFound;
+const DENIED: Code = Code::Conflict;
+const STALE: Code = Code::Unavailable;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Check manifests without a server, and show when their schedules fire.
+    Validate {
+        /// A directory of YAML, JSON and TOML files, or one file.
+        #[arg(required_unless_present = "schema")]
+        dir: Option<PathBuf>,
+        /// Print the JSON Schema of manifests, for editors.
+        #[arg(long, conflicts_with = "dir")]
+        schema: bool,
+    },
+    /// Show what manifests would change; stores nothing.
+    #[command(after_help = CODES)]
+    Diff(Planning),
+    /// Store what manifests would change as a plan, to be approved and applied by its hash.
+    #[command(after_help = CODES)]
+    Plan(Planning),
+    /// Apply manifests, or a stored plan.
+    #[command(after_help = CODES)]
+    Apply {
+        #[command(flatten)]
+        planning: Planning,
+        /// Apply this plan; with DIR, only if the manifests still give it.
+        #[arg(long, value_name = "HASH")]
+        plan: Option<String>,
+    },
+    /// Apply manifests, and take over the objects that exist already.
+    #[command(after_help = CODES)]
+    Adopt(Planning),
+    /// Approve a plan.
+    Approve(Deciding),
+    /// End a plan.
+    Reject(Deciding),
+    /// Undo a plan, or give a resource an earlier version; the replaced version is pinned.
+    #[command(after_help = CODES)]
+    Rollback(Rollback),
+    /// Write manifests of what exists.
+    Export(export::Export),
+    /// Stored plans.
+    #[command(subcommand)]
+    Plans(lists::Plans),
+    /// What manifests manage: versions, drift, held deletions.
+    #[command(subcommand)]
+    Resource(lists::Resources),
+    /// Rules for plans: list them, test one.
+    #[command(subcommand)]
+    Policy(lists::Policies),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Planning {
+    /// A directory of YAML, JSON and TOML files, or one file.
+    #[arg(requires = "collection")]
+    dir: Option<PathBuf>,
+    /// Name of this set of manifests.
+    #[arg(long, short, value_name = "NAME", requires = "dir")]
+    collection: Option<String>,
+    /// Delete the collection's resources that have no manifest.
+    #[arg(long, requires = "dir")]
+    prune: bool,
+    /// Prune even without manifests, or more than half of the collection.
+    #[arg(long, requires = "prune")]
+    allow_mass_prune: bool,
+    /// How long a deletion is held before it is final [default: 24h].
+    #[arg(long, value_name = "DURATION", requires = "prune")]
+    hold: Option<Span>,
+    /// Take over objects that exist and are not managed.
+    #[arg(long, requires = "dir")]
+    adopt: bool,
+    /// Allow what was rolled back.
+    #[arg(long, requires = "dir")]
+    unpin: bool,
+    /// Where the manifests came from, such as a commit.
+    #[arg(long, value_name = "TEXT", requires = "dir")]
+    source: Option<String>,
+    /// How the plan is printed.
+    #[arg(long, value_enum, default_value_t)]
+    format: Form,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Deciding {
+    /// The whole hash of the plan.
+    hash: String,
+    /// Why, for the audit log.
+    #[arg(long, short = 'm', value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl Deciding {
+    fn body(self) -> PlanDecision {
+        PlanDecision {
+            plan_hash: self.hash,
+            reason: self.reason,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Rollback {
+    /// A plan's id or hash, or a resource such as Schedule/billing/close-day.
+    target: String,
+    /// The version of the resource [default: the previous one].
+    #[arg(long, value_name = "VERSION")]
+    to: Option<u64>,
+    /// Only show what would change.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let is_diff = matches!(verb, Verb::Diff(_));
+    let decided = match verb {
+        Verb::Validate { dir, .. } => return files::validate(dir.as_deref(), output),
+        Verb::Diff(planning) | Verb::Plan(planning) => {
+            let plan = planning.plan(client, is_diff).await?;
+            return Ok(told(&plan, planning.format, output));
+        }
+        Verb::Apply { planning, plan } => return planning.apply(plan, client, output).await,
+        Verb::Adopt(planning) => {
+            return Planning {
+                adopt: true,
+                ..planning
+            }
+            .apply(None, client, output)
+            .await;
+        }
+        Verb::Rollback(Rollback {
+            target,
+            to,
+            dry_run,
+        }) => {
+            let (plan, resource) = if target.contains('/') {
+                (None, Some(target))
+            } else {
+                (Some(target), None)
+            };
+            let plan = client
+                .create_rollback(
+                    &CreateRollback {
+                        plan,
+                        resource,
+                        version: to,
+                    },
+                    dry_run,
+                )
+                .await?
+                .value;
+            let plan = if dry_run {
+                plan
+            } else {
+                applied(plan, client).await?
+            };
+            return Ok(told(&plan, Form::Text, output));
+        }
+        Verb::Approve(deciding) => client.approve_plan(&deciding.body()).await?,
+        Verb::Reject(deciding) => client.reject_plan(&deciding.body()).await?,
+        Verb::Export(export) => return export.run(client, output).await,
+        Verb::Plans(verb) => return verb.run(client, output).await,
+        Verb::Resource(verb) => return verb.run(client, output).await,
+        Verb::Policy(verb) => return verb.run(client, output).await,
+    };
+    output.answer(&decided, |plan| output.line(&shown::status(plan)));
+    Ok(Code::Ok)
+}
+
+impl Planning {
+    async fn plan(&self, client: &Client, dry_run: bool) -> Result<Plan, Failure> {
+        let (Some(dir), Some(collection)) = (&self.dir, self.collection.clone()) else {
+            return Err(Failure::usage(
+                "name a directory of manifests, and its --collection",
+            ));
+        };
+        let mut read = Manifests::read(dir)?;
+        let body = CreatePlan {
+            collection,
+            manifests: std::mem::take(&mut read.manifests),
+            prune: Some(self.prune),
+            allow_mass_prune: Some(self.allow_mass_prune),
+            hold: self.hold,
+            adopt: Some(self.adopt),
+            unpin: Some(self.unpin),
+            source_ref: self.source.clone(),
+        };
+        match client.create_plan(&body, dry_run).await {
+            Ok(answer) => Ok(answer.value),
+            Err(Error::Problem(problem))
+                if problem
+                    .errors
+                    .iter()
+                    .any(|place| place.pointer.starts_with("/manifests/")) =>
+            {
+                Err(read.blame(&problem.errors))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn gives(&self, hash: &str, client: &Client) -> Result<bool, Failure> {
+        let (stored, now) = (
+            client.get_plan(hash).await?.value,
+            self.plan(client, true).await?,
+        );
+        if stored.applied_count == 0 {
+            return Ok(now.plan_hash == stored.plan_hash);
+        }
+        // Of a plan that has begun they give the rest, which has a hash of its own.
+        let all =
+            lists::all(async |size, cursor| client.list_plan_changes(hash, size, cursor).await)
+                .await?;
+        let rest = all.get(stored.applied_count as usize..).unwrap_or_default();
+        Ok(rest.len() == now.change_count as usize && rest.starts_with(&now.changes))
+    }
+
+    async fn apply(
+        &self,
+        hash: Option<String>,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let plan = match hash {
+            None => applied(self.plan(client, false).await?, client).await?,
+            Some(hash) => {
+                if self.dir.is_some() && !self.gives(&hash, client).await? {
+                    let why = "the manifests no longer give this plan; plan again, and review the new one";
+                    return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
+                }
+                carry_out(hash, client).await?
+            }
+        };
+        Ok(told(&plan, self.format, output))
+    }
+}
+
+async fn carry_out(plan_hash: String, client: &Client) -> Result<Plan, Error> {
+    let body = PlanDecision {
+        plan_hash,
+        reason: None,
+    };
+    loop {
+        let plan = client.apply_plan(&body).await?.value;
+        if plan.status != PlanStatus::Applying {
+            return Ok(plan);
+        }
+    }
+}
+
+/// A new plan, applied unless its status says why not.
+async fn applied(plan: Plan, client: &Client) -> Result<Plan, Error> {
+    match plan.status {
+        // A closed window is no failure of `plan`, and is one of `apply`: the server says so.
+        PlanStatus::Approved | PlanStatus::AwaitingWindow => Ok(Plan {
+            changes: plan.changes,
+            kept: plan.kept,
+            ..carry_out(plan.plan_hash, client).await?
+        }),
+        _ => Ok(plan),
+    }
+}
+
+fn told(plan: &Plan, form: Form, output: &Output) -> Code {
+    shown::print(plan, form, output);
+    match plan.status {
+        PlanStatus::Empty | PlanStatus::Succeeded => Code::Ok,
+        PlanStatus::Approved | PlanStatus::Applying | PlanStatus::AwaitingWindow => CHANGES,
+        PlanStatus::AwaitingApproval => NEEDS_APPROVAL,
+        PlanStatus::Denied | PlanStatus::Rejected => DENIED,
+        PlanStatus::Stale | PlanStatus::Expired | PlanStatus::Draft => STALE,
+    }
+}
+
+/// A failure of one of [`VERBS`], with its exit code.
+pub(super) fn coded(failure: Failure) -> Failure {
+    let code = match &failure {
+        Failure::Coded(..) => return failure,
+        Failure::Call(Error::Problem(problem)) => match problem.code.as_str() {
+            "approval_required" => NEEDS_APPROVAL,
+            "policy_denied" | "plan_rejected" | "prune_guard" | "pinned" => DENIED,
+            "base_moved" | "plan_ended" => STALE,
+            _ => Code::Failed,
+        },
+        _ => Code::Failed,
+    };
+    Failure::Coded(code, Box::new(failure))
+}

@@ -1,0 +1,155 @@
+//! Calls on plans, managed resources and policies. All of them may be repeated without an idempotency key, and fail as
+//! [`Client::call`] does.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::lists::paged;
+use super::{Answer, Call, Client, Error, segment};
+use punctual_wire::{
+    CreatePlan, CreateRollback, Page, Plan, PlanChange, PlanDecision, PolicyVersion, ResourceSpec,
+    TestPolicy, TestedPlans,
+};
+
+/// Added to the time-outs: the largest plans take seconds.
+const WORK: Duration = Duration::from_secs(20);
+
+impl Client {
+    /// A client whose `PUT`, `PATCH` and `DELETE` also change objects that manifests manage. For admins; recorded as drift.
+    #[must_use]
+    pub fn forcing(self, forces: bool) -> Self {
+        Self { forces, ..self }
+    }
+
+    async fn work<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &(impl Serialize + Sync),
+        dry_run: bool,
+    ) -> Result<Answer<T>, Error> {
+        let call = Call::repeatable_post(path).json(body)?.waiting(WORK);
+        self.call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
+    /// Computes a plan, and stores it unless it is empty or a `dry_run`. No object changes.
+    pub async fn create_plan(
+        &self,
+        body: &CreatePlan,
+        dry_run: bool,
+    ) -> Result<Answer<Plan>, Error> {
+        self.work("/v1/plans", body, dry_run).await
+    }
+
+    /// As [`Client::create_plan`], for the way back.
+    pub async fn create_rollback(
+        &self,
+        body: &CreateRollback,
+        dry_run: bool,
+    ) -> Result<Answer<Plan>, Error> {
+        self.work("/v1/plans:rollback", body, dry_run).await
+    }
+
+    async fn decide_plan(&self, verb: &str, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.work(
+            &format!("/v1/plans/{}:{verb}", segment(&body.plan_hash)),
+            body,
+            false,
+        )
+        .await
+    }
+
+    /// Adds the caller's approval to the plan with this hash.
+    pub async fn approve_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.decide_plan("approve", body).await
+    }
+
+    /// Ends the plan with this hash.
+    pub async fn reject_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.decide_plan("reject", body).await
+    }
+
+    /// Applies changes for a few seconds. Call it again while the status is `applying`.
+    pub async fn apply_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        self.decide_plan("apply", body).await
+    }
+
+    /// A plan by its id or hash, without its changes.
+    pub async fn get_plan(&self, plan: &str) -> Result<Answer<Plan>, Error> {
+        self.read(format!("/v1/plans/{}", segment(plan))).await
+    }
+
+    /// One page of a plan's changes, in the order in which they are applied.
+    pub async fn list_plan_changes(
+        &self,
+        plan: &str,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<PlanChange>>, Error> {
+        self.call(paged(
+            format!("/v1/plans/{}/changes", segment(plan)),
+            page_size,
+            cursor,
+        ))
+        .await
+    }
+
+    /// One page of plans, newest first.
+    pub async fn list_plans(
+        &self,
+        collection: Option<&str>,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Plan>>, Error> {
+        self.call(paged("/v1/plans", page_size, cursor).query("collection", collection))
+            .await
+    }
+
+    /// One page of managed resources, by kind and name.
+    pub async fn list_resources(
+        &self,
+        collection: Option<&str>,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<ResourceSpec>>, Error> {
+        self.call(paged("/v1/resources", page_size, cursor).query("collection", collection))
+            .await
+    }
+
+    /// A managed resource, such as `Schedule/billing/close-day`.
+    pub async fn get_resource(&self, resource: &str) -> Result<Answer<ResourceSpec>, Error> {
+        self.read(format!("/v1/resources/{}", segment(resource)))
+            .await
+    }
+
+    /// One page of a resource's versions, newest first.
+    pub async fn list_resource_versions(
+        &self,
+        resource: &str,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<ResourceSpec>>, Error> {
+        self.call(paged(
+            format!("/v1/resources/{}/history", segment(resource)),
+            page_size,
+            cursor,
+        ))
+        .await
+    }
+
+    /// One page of policies, by name.
+    pub async fn list_policies(
+        &self,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<PolicyVersion>>, Error> {
+        self.call(paged("/v1/policies", page_size, cursor)).await
+    }
+
+    /// What a policy would have said of the latest plans.
+    pub async fn test_policy(&self, body: &TestPolicy) -> Result<Answer<TestedPlans>, Error> {
+        self.work("/v1/policies:test", body, false).await
+    }
+}

@@ -1,0 +1,82 @@
+//! A resource as JSON: its canonical form, and the difference between two.
+//!
+//! Invariant: what belongs to the user (a payload, the body of a call) is never looked into: a `null` there means something.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value, json};
+
+use punctual_model::control::{DesiredState, NATIVE};
+
+const OPAQUE: [&str; 2] = ["payload", "body"];
+
+/// Removes the members that are `null` or as in `defaults`. So spelling a default out is no change, and neither is a field
+/// that a later release adds.
+pub fn strip(value: &mut Value, defaults: &Value) {
+    match value {
+        Value::Object(members) => members.retain(|name, member| {
+            let default = &defaults[name];
+            if member.is_null() || *member == *default {
+                return false;
+            }
+            if !OPAQUE.contains(&name.as_str()) {
+                strip(member, default);
+            }
+            true
+        }),
+        Value::Array(items) => items.iter_mut().for_each(|item| strip(item, &Value::Null)),
+        _ => {}
+    }
+}
+
+/// As in a manifest, without kind and name. `spec` is `null` if it is no JSON.
+#[must_use]
+pub fn of(state: &DesiredState) -> Value {
+    let mut document = json!({
+        "provider": state.provider, "class": state.class, "region": state.region,
+        "protect": state.protect, "orphan": state.orphan,
+    });
+    strip(
+        &mut document,
+        &json!({"provider": NATIVE, "protect": false, "orphan": false}),
+    );
+    document["spec"] = serde_json::from_str(&state.spec).unwrap_or_default();
+    document
+}
+
+/// The field at a path such as `spec.labels.team`; `null` if there is none. A name may hold dots itself.
+#[must_use]
+pub fn field<'a>(document: &'a Value, path: &str) -> &'a Value {
+    match path.split_once('.') {
+        Some((first, rest)) if document[path].is_null() => field(&document[first], rest),
+        _ => &document[path],
+    }
+}
+
+/// Path, old and new value of each field that differs; `null` stands for the default.
+#[must_use]
+pub fn difference(
+    before: Option<&DesiredState>,
+    after: Option<&DesiredState>,
+) -> Vec<(String, Value, Value)> {
+    let mut found = Vec::new();
+    let [before, after] = [before, after].map(|state| state.map(of).unwrap_or_default());
+    compare("", &before, &after, &mut found);
+    found
+}
+
+fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<(String, Value, Value)>) {
+    let members = [before, after].into_iter().filter_map(Value::as_object);
+    for name in members.flat_map(Map::keys).collect::<BTreeSet<_>>() {
+        let (old, new) = (&before[name], &after[name]);
+        let has_members =
+            |value: &Value| value.as_object().is_some_and(|members| !members.is_empty());
+        if !OPAQUE.contains(&name.as_str())
+            && (name == "spec" || has_members(old) || has_members(new))
+        {
+            compare(&format!("{path}{name}."), old, new, found);
+        } else if old != new {
+            found.push((format!("{path}{name}"), old.clone(), new.clone()));
+        }
+    }
+}

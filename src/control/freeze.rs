@@ -1,0 +1,128 @@
+//! Hashes, child plans and parts.
+//!
+//! Invariant: a plan's hash covers what it does and nothing else: no time, author, revision or order of files. The same
+//! change has the same hash on every cluster. A test holds one hash for ever, because pins and approvals are stored.
+
+use sha2::{Digest, Sha256};
+
+use punctual_base::limits;
+use punctual_base::time::Millis;
+use punctual_model::control::{
+    ChangeBase, DesiredState, FrozenPlan, PART_CHANGES, PlanPart, PlannedChange,
+};
+
+/// A part ends beyond this. With one more change of two definitions it still fits into a command.
+const PART_BYTES: usize = 96 * 1024;
+/// Stands for the hash of a resource that is not there, so that a deletion can be pinned.
+const DELETED: &str = "deleted";
+
+/// Each text has its length in front, so that no two lists have the same bytes.
+fn hash<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
+    let mut sum = Sha256::new();
+    for text in texts {
+        sum.update((text.as_ref().len() as u64).to_be_bytes());
+        sum.update(text.as_ref());
+    }
+    let digits = sum
+        .finalize()
+        .into_iter()
+        .flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
+}
+
+#[must_use]
+pub fn spec_hash(state: Option<&DesiredState>) -> String {
+    let Some(DesiredState {
+        spec,
+        provider,
+        class,
+        region,
+        protect,
+        orphan,
+    }) = state
+    else {
+        return DELETED.to_owned();
+    };
+    let [class, region] = [class, region].map(|text| text.as_deref().unwrap_or_default());
+    hash([
+        spec.as_str(),
+        provider,
+        class,
+        region,
+        &format!("{protect} {orphan}"),
+    ])
+}
+
+fn change_hash(change: &PlannedChange) -> String {
+    hash([
+        change.name.to_string(),
+        change.action.as_str().to_owned(),
+        spec_hash(change.before.as_ref()),
+        spec_hash(change.after.as_ref()),
+        change.pinned.join(" "),
+    ])
+}
+
+/// Bytes of a stored change, at most.
+#[must_use]
+pub fn size(change: &PlannedChange) -> usize {
+    let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
+    let states = change.before.iter().chain(&change.after);
+    let states = states.map(|state| state.spec.len() + text(&state.class) + text(&state.region));
+    states.sum::<usize>() + change.name.name.len() + 80 * (1 + change.pinned.len())
+}
+
+/// `changes` are in the order in which they are applied.
+#[must_use]
+pub fn freeze(
+    collection: &str,
+    hold: Millis,
+    changes: Vec<PlannedChange>,
+) -> (FrozenPlan, Vec<PlanPart>) {
+    let children = changes.chunks(limits::CHILD_PLAN_CHANGES.longest());
+    let children: Vec<_> = children
+        .map(|child| hash(child.iter().map(change_hash)))
+        .collect();
+    let head = [collection.to_owned(), hold.0.to_string()];
+    let mut frozen = FrozenPlan {
+        hash: hash(head.iter().chain(&children)),
+        base_hash: hash(changes.iter().map(|change| match change.base {
+            ChangeBase::Absent => String::new(),
+            ChangeBase::Unmanaged(revision) | ChangeBase::Managed(revision) => revision.to_string(),
+        })),
+        collection: collection.to_owned(),
+        hold,
+        children,
+        ..FrozenPlan::default()
+    };
+    let (mut parts, mut bytes, mut last) = (Vec::<PlanPart>::new(), 0, None);
+    for change in changes {
+        let (kind, size) = (change.name.kind, size(&change));
+        *frozen.counts.entry(change.action).or_default() += 1;
+        if !frozen.kinds.contains(&kind) {
+            frozen.kinds.push(kind);
+        }
+        match parts.last_mut().zip(frozen.parts.last_mut()) {
+            // One kind a part: what a change depends on is there when its command is made.
+            Some((part, count))
+                if last == Some(kind)
+                    && bytes < PART_BYTES
+                    && part.changes.len() < PART_CHANGES =>
+            {
+                part.changes.push(change);
+                *count += 1;
+                bytes += size;
+            }
+            _ => {
+                parts.push(PlanPart {
+                    changes: vec![change],
+                });
+                frozen.parts.push(1);
+                (bytes, last) = (size, Some(kind));
+            }
+        }
+    }
+    (frozen, parts)
+}

@@ -1,0 +1,193 @@
+//! From what is wanted and what is there to a list of changes.
+//!
+//! Invariants:
+//! 1. Nothing is deleted, adopted or unpinned unless the request says so.
+//! 2. The order is that of dependency: tenants, queues, calendars, schedules; then deletions, backwards; policies last, so
+//!    that a plan is judged by the policies that it found.
+
+use std::collections::BTreeMap;
+
+use crate::freeze::spec_hash;
+use punctual_base::ids::Revision;
+use punctual_base::limits;
+use punctual_model::control::{
+    ChangeAction, ChangeBase, DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName,
+    ResourceSpec,
+};
+
+/// What somebody asks for.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    pub collection: String,
+    /// `None`: it is to go.
+    pub wanted: BTreeMap<ResourceName, Option<DesiredState>>,
+    /// The version that a resource must have; 0: it is not managed.
+    pub expected: BTreeMap<ResourceName, u64>,
+    pub prune: bool,
+    pub allow_mass_prune: bool,
+    pub adopt: bool,
+    pub unpin: bool,
+    /// What it replaces is pinned.
+    pub is_rollback: bool,
+}
+
+/// What is there.
+#[derive(Clone, Debug, Default)]
+pub struct Present {
+    /// Those of the collection, and those that are wanted.
+    pub resources: BTreeMap<ResourceName, ResourceSpec>,
+    /// Revision and canonical definition of the wanted objects that are unmanaged or have drifted.
+    pub observed: BTreeMap<ResourceName, (Revision, String)>,
+}
+
+/// Why there is no plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Objection {
+    /// It belongs to this other collection.
+    Foreign(ResourceName, String),
+    Unmanaged(ResourceName),
+    /// It has this version, not the expected one.
+    Version(ResourceName, u64),
+    Pinned(ResourceName),
+    MassPrune {
+        missing: usize,
+        of: usize,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Planned {
+    pub changes: Vec<PlannedChange>,
+    /// Without a manifest, and left alone: protected, or nobody asked for a prune.
+    pub kept: Vec<ResourceName>,
+}
+
+/// # Errors
+/// The first [`Objection`].
+pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> {
+    let is_member =
+        |row: &&ResourceSpec| row.collection == request.collection && row.held_until.is_none();
+    let members = present.resources.values().filter(is_member);
+    let missing = members
+        .clone()
+        .filter(|row| !request.is_rollback && !request.wanted.contains_key(&row.name));
+    // An empty or half-rendered directory, or that of another collection, looks like this.
+    let (count, of) = (
+        missing.clone().filter(|row| !row.desired.protect).count(),
+        members.count(),
+    );
+    if request.prune && !request.allow_mass_prune && (count * 2 > of || request.wanted.is_empty()) {
+        return Err(Objection::MassPrune { missing: count, of });
+    }
+    let mut planned = Planned::default();
+    let wanted = request
+        .wanted
+        .iter()
+        .map(|(name, state)| (name, state.as_ref()));
+    for (name, after) in wanted.chain(missing.map(|row| (&row.name, None))) {
+        let row = present.resources.get(name);
+        let may_go =
+            (request.prune || request.is_rollback) && row.is_none_or(|row| !row.desired.protect);
+        if after.is_none() && !may_go {
+            planned.kept.push(name.clone());
+            continue;
+        }
+        let observed = present.observed.get(name);
+        let change = match row {
+            Some(row) => of_managed(request, row, observed.map(|(_, spec)| spec), after)?,
+            None => after
+                .map(|after| of_unmanaged(request, name, observed, after))
+                .transpose()?,
+        };
+        // A manifest that is applied already stays good, although that has raised the version.
+        if let Some(change) = change {
+            if request
+                .expected
+                .get(name)
+                .is_some_and(|version| *version != change.version)
+            {
+                return Err(Objection::Version(change.name, change.version));
+            }
+            planned.changes.push(change);
+        }
+    }
+    planned
+        .changes
+        .sort_by_key(|change| match (change.name.kind, &change.after) {
+            (ResourceKind::Policy, _) => (2, 0),
+            (kind, None) => (1, u8::MAX - kind as u8),
+            (kind, Some(_)) => (0, kind as u8),
+        });
+    Ok(planned)
+}
+
+fn of_unmanaged(
+    request: &Request,
+    name: &ResourceName,
+    observed: Option<&(Revision, String)>,
+    after: &DesiredState,
+) -> Result<PlannedChange, Objection> {
+    let mut change = PlannedChange {
+        name: name.clone(),
+        after: Some(after.clone()),
+        ..PlannedChange::default()
+    };
+    if let Some((revision, spec)) = observed {
+        if !request.adopt {
+            return Err(Objection::Unmanaged(change.name));
+        }
+        change.action = ChangeAction::Adopt;
+        change.base = ChangeBase::Unmanaged(*revision);
+        change.before = Some(DesiredState {
+            spec: spec.clone(),
+            provider: NATIVE.to_owned(),
+            ..DesiredState::default()
+        });
+    }
+    Ok(change)
+}
+
+fn of_managed(
+    request: &Request,
+    row: &ResourceSpec,
+    observed: Option<&String>,
+    after: Option<&DesiredState>,
+) -> Result<Option<PlannedChange>, Objection> {
+    let name = row.name.clone();
+    if row.collection != request.collection {
+        return Err(Objection::Foreign(name, row.collection.clone()));
+    }
+    let current = row.held_until.is_none().then_some(&row.desired);
+    let action = match (current, after) {
+        (None, None) => return Ok(None),
+        _ if current == after && row.drift.is_none() => return Ok(None),
+        (None, Some(_)) => ChangeAction::Restore,
+        (Some(_), Some(_)) => ChangeAction::Update,
+        // A tenant would take its history with it.
+        _ if row.desired.orphan || name.kind == ResourceKind::Tenant => ChangeAction::Release,
+        _ => ChangeAction::Delete,
+    };
+    let (mut pinned, hash) = (row.pinned.clone(), spec_hash(after));
+    if pinned.contains(&hash) && !request.unpin {
+        return Err(Objection::Pinned(name));
+    }
+    pinned.retain(|pin| *pin != hash);
+    if request.is_rollback && current != after {
+        pinned.push(spec_hash(current));
+        pinned.drain(..pinned.len().saturating_sub(limits::PINS.longest()));
+    }
+    let mut before = row.desired.clone();
+    if row.drift.is_some() && after.is_some() {
+        // What was deleted by force has no fields.
+        before.spec = observed.map_or_else(|| "{}".to_owned(), String::clone);
+    }
+    Ok(Some(PlannedChange {
+        name,
+        action,
+        base: ChangeBase::Managed(row.revision),
+        version: row.version,
+        before: Some(before),
+        after: after.cloned(),
+        pinned,
+    }))
+}

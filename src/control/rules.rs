@@ -1,0 +1,382 @@
+//! Evaluates policies.
+//!
+//! Invariants:
+//! 1. What cannot be evaluated is denied.
+//! 2. A change of a policy may need approval, and is never denied: no policy can lock itself in.
+//! 3. The result does not depend on how much of the plan is applied.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::document;
+use crate::scope::{allows, covers, is_itself, selects};
+use punctual_base::limits;
+use punctual_base::time::{Millis, Timestamp, duration};
+use punctual_model::control::{
+    ChangeAction, ChangeWindow, ControlState, DesiredState, Evaluation, PlannedChange,
+    PolicyFinding, PolicyRules, PolicyStatus, PolicyVersion, ResourceKind, ResourceName,
+    ResourceSpec, RuleEffect,
+};
+
+/// `max_percent` says nothing of fewer resources.
+const PERCENT_FROM: u64 = 10;
+const ENGINE_ERROR: &str = "engine_error";
+
+/// What needs zone data. An error says why there is no answer.
+pub trait Times {
+    /// The shortest time between two occurrences of a schedule; `None`: it has no two.
+    fn shortest_interval(
+        &mut self,
+        name: &ResourceName,
+        spec: &str,
+    ) -> Result<Option<Millis>, String>;
+
+    /// The first opening of a window after an instant.
+    fn opening(
+        &mut self,
+        window: &ChangeWindow,
+        after: Timestamp,
+    ) -> Result<Option<Timestamp>, String>;
+}
+
+/// What is judged.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    pub collection: &'a str,
+    pub changes: &'a [PlannedChange],
+    /// The resources of the collection.
+    pub members: &'a [ResourceSpec],
+    pub now: Timestamp,
+}
+
+/// Of the versions of one policy, that which counts at `now`.
+#[must_use]
+pub fn in_effect(versions: &[PolicyVersion], now: Timestamp) -> Option<&PolicyVersion> {
+    versions.iter().rfind(|version| version.effective_at <= now)
+}
+
+pub fn evaluate(state: &ControlState, subject: Subject<'_>, times: &mut dyn Times) -> Evaluation {
+    let coming = state
+        .policies
+        .values()
+        .flatten()
+        .map(|policy| policy.effective_at);
+    let mut evaluation = Evaluation {
+        policy_version: state.policy_version,
+        valid_until: coming.filter(|at| *at > subject.now).min(),
+        ..Evaluation::default()
+    };
+    for policy in state
+        .policies
+        .values()
+        .filter_map(|versions| in_effect(versions, subject.now))
+    {
+        if matches!(policy.status, PolicyStatus::Active | PolicyStatus::Shadow) {
+            Judge {
+                policy,
+                subject,
+                evaluation: &mut evaluation,
+            }
+            .plan(times);
+        }
+    }
+    evaluation
+}
+
+struct Judge<'a> {
+    policy: &'a PolicyVersion,
+    subject: Subject<'a>,
+    evaluation: &'a mut Evaluation,
+}
+
+impl Judge<'_> {
+    fn find(
+        &mut self,
+        effect: RuleEffect,
+        rule: &str,
+        resource: Option<&ResourceName>,
+        detail: String,
+    ) {
+        let finding = PolicyFinding {
+            is_shadow: self.policy.status == PolicyStatus::Shadow,
+            effect,
+            policy: self.policy.policy_id.clone(),
+            version: self.policy.version,
+            rule: rule.to_owned(),
+            resource: resource.cloned(),
+            detail,
+        };
+        let findings = &mut self.evaluation.findings;
+        findings.insert(findings.partition_point(|other| *other < finding), finding);
+        findings.truncate(limits::FINDINGS.longest());
+    }
+
+    fn plan(&mut self, times: &mut dyn Times) {
+        let (policy, subject) = (self.policy, self.subject);
+        let covered = subject
+            .changes
+            .iter()
+            .filter(|change| covers(&policy.scope, subject.collection, change));
+        let (policies, changes): (Vec<_>, Vec<_>) =
+            covered.partition(|change| change.name.kind == ResourceKind::Policy);
+        for change in &changes {
+            let Some(after) = &change.after else { continue };
+            let mut broken = broken_rules(&policy.rules, &change.name, after);
+            broken.extend(too_often(&policy.rules, &change.name, after, times));
+            for (rule, detail) in broken {
+                self.find(RuleEffect::Deny, rule, Some(&change.name), detail);
+            }
+        }
+        let is_over = !changes.is_empty() && self.limits(&changes);
+        if !changes.is_empty()
+            && let Err(why) = self.windows(times)
+        {
+            self.find(RuleEffect::Deny, ENGINE_ERROR, None, why);
+        }
+        let Some(approvers) = &policy.rules.approvers else {
+            return;
+        };
+        let is_asked = match approvers.only_over_limits {
+            true => is_over,
+            false => !changes.is_empty() || !policies.is_empty(),
+        };
+        if is_asked
+            || subject
+                .changes
+                .iter()
+                .any(|change| is_itself(policy, change))
+        {
+            self.find(
+                RuleEffect::Approval,
+                "approvers",
+                None,
+                format!("{} of its approvers must approve", approvers.count),
+            );
+            if policy.status == PolicyStatus::Active {
+                self.evaluation
+                    .required
+                    .insert(policy.policy_id.clone(), approvers.clone());
+            }
+        }
+    }
+
+    /// Resources in scope before and after the plan.
+    fn totals(&self) -> (u64, u64) {
+        let Subject {
+            collection,
+            changes,
+            members,
+            ..
+        } = self.subject;
+        let count = |name: &ResourceName, state: Option<&DesiredState>| {
+            let is_selected = |state| selects(&self.policy.scope, collection, name, state);
+            u64::from(name.kind != ResourceKind::Policy && state.is_some_and(is_selected))
+        };
+        let changed: BTreeSet<_> = changes.iter().map(|change| &change.name).collect();
+        let others = members
+            .iter()
+            .filter(|row| row.held_until.is_none() && !changed.contains(&row.name));
+        let others: u64 = others.map(|row| count(&row.name, Some(&row.desired))).sum();
+        changes
+            .iter()
+            .fold((others, others), |(before, after), change| {
+                let old = change.before.as_ref().filter(|_| is_of_member(change));
+                (
+                    before + count(&change.name, old),
+                    after + count(&change.name, change.after.as_ref()),
+                )
+            })
+    }
+
+    /// Quota and blast radius. Whether the latter is exceeded.
+    fn limits(&mut self, changes: &[&PlannedChange]) -> bool {
+        let rules = &self.policy.rules;
+        let (before, after) = self.totals();
+        // A collection that is over its quota may still be edited, and shrink.
+        if let Some(max) = rules.max_resources.filter(|max| after > before.max(*max)) {
+            let detail =
+                format!("the collection would have {after} such resources; the maximum is {max}");
+            self.find(RuleEffect::Deny, "max_resources", None, detail);
+        }
+        let count = |is: fn(&PlannedChange) -> bool| {
+            changes.iter().filter(|change| is(change)).count() as u64
+        };
+        let percent = match before < PERCENT_FROM {
+            true => 0,
+            false => (count(is_of_member) * 100).div_ceil(before).min(100),
+        };
+        let effect = match &rules.approvers {
+            Some(approvers) if approvers.only_over_limits => RuleEffect::Approval,
+            _ => RuleEffect::Deny,
+        };
+        let mut is_over = false;
+        for (rule, max, found, what) in [
+            (
+                "max_changes",
+                rules.max_changes,
+                count(|_| true),
+                " changes",
+            ),
+            (
+                "max_deletes",
+                rules.max_deletes,
+                count(|change| change.after.is_none()),
+                " deletions",
+            ),
+            (
+                "max_percent",
+                rules.max_percent,
+                percent,
+                "% of the collection changes",
+            ),
+        ] {
+            if let Some(max) = max.filter(|max| found > *max) {
+                self.find(
+                    effect,
+                    rule,
+                    None,
+                    format!("{found}{what}; the maximum for one plan is {max}"),
+                );
+                is_over = true;
+            }
+        }
+        is_over
+    }
+
+    fn windows(&mut self, times: &mut dyn Times) -> Result<(), String> {
+        let (windows, now) = (&self.policy.rules.windows, self.subject.now);
+        let (mut closes, mut opens) = (None, None);
+        for window in windows {
+            match times.opening(window, now.minus(window.duration))? {
+                Some(at) if at <= now => closes = closes.max(Some(at.plus(window.duration))),
+                at => opens = at.into_iter().chain(opens).min(),
+            }
+        }
+        if !windows.is_empty() && closes.is_none() {
+            let next = opens.map_or("none will open".to_owned(), |at| {
+                format!("the next opens at {}", at.shown())
+            });
+            self.find(
+                RuleEffect::Wait,
+                "windows",
+                None,
+                format!("no change window is open; {next}"),
+            );
+        }
+        let until = &mut self.evaluation.valid_until;
+        *until = closes.or(opens).into_iter().chain(*until).min();
+        Ok(())
+    }
+}
+
+const fn is_of_member(change: &PlannedChange) -> bool {
+    matches!(
+        change.action,
+        ChangeAction::Update | ChangeAction::Delete | ChangeAction::Release
+    )
+}
+
+/// A rule's name, and what is wrong.
+type Broken = (&'static str, String);
+
+fn too_often(
+    rules: &PolicyRules,
+    name: &ResourceName,
+    state: &DesiredState,
+    times: &mut dyn Times,
+) -> Option<Broken> {
+    let min = rules
+        .min_interval
+        .filter(|_| name.kind == ResourceKind::Schedule)?;
+    match times.shortest_interval(name, &state.spec) {
+        Ok(found) => {
+            let [found, min] = [found.filter(|found| *found < min)?, min].map(duration::format);
+            Some((
+                "min_interval",
+                format!("it fires {found} apart; the minimum is {min}"),
+            ))
+        }
+        Err(why) => Some((ENGINE_ERROR, why)),
+    }
+}
+
+/// The rules that need nothing but the definition.
+pub(crate) fn broken_rules(
+    rules: &PolicyRules,
+    name: &ResourceName,
+    state: &DesiredState,
+) -> Vec<Broken> {
+    let document = document::of(state);
+    if !document["spec"].is_object() {
+        return vec![(ENGINE_ERROR, "its definition cannot be read".to_owned())];
+    }
+    let missing = rules
+        .require
+        .iter()
+        .filter(|path| document::field(&document, path).is_null());
+    let mut broken: Vec<_> = missing
+        .map(|path| ("require", format!("set {path}")))
+        .collect();
+    let commands = commands(&document["spec"]);
+    let is_allowed = commands
+        .iter()
+        .all(|text| allows(&rules.allowed_commands, Some(text)));
+    let denied = &rules.denied_commands;
+    let is_denied = !denied.is_empty() && commands.iter().any(|text| allows(denied, Some(text)));
+    for (holds, rule, detail) in [
+        (
+            allows(&rules.allowed_providers, Some(&state.provider)),
+            "allowed_providers",
+            "its provider is not listed",
+        ),
+        (
+            allows(&rules.allowed_names, Some(&name.name)),
+            "allowed_names",
+            "its name matches no allowed pattern",
+        ),
+        (
+            is_allowed,
+            "allowed_commands",
+            "its command or URL matches no allowed pattern",
+        ),
+        (
+            !is_denied,
+            "denied_commands",
+            "its command or URL matches a denied pattern",
+        ),
+    ] {
+        if !holds {
+            broken.push((rule, detail.to_owned()));
+        }
+    }
+    broken
+}
+
+/// What a schedule runs or calls.
+fn commands(spec: &Value) -> Vec<String> {
+    let payload = &spec["payload"];
+    // A worker reads a command's fields from a list too, by position.
+    let argv = [&payload["argv"], &payload[0]]
+        .into_iter()
+        .filter_map(Value::as_array);
+    let argv = argv.map(|words| {
+        words
+            .iter()
+            .filter_map(Value::as_str)
+            .collect::<Vec<_>>()
+            .join(" ")
+    });
+    let texts = [
+        &payload["shell"],
+        &payload[1],
+        &payload["http"]["url"],
+        &spec["http"]["url"],
+    ];
+    texts
+        .into_iter()
+        .filter_map(Value::as_str)
+        .map(str::to_owned)
+        .chain(argv)
+        .collect()
+}

@@ -1,0 +1,164 @@
+//! Files of manifests, in YAML, JSON or TOML, as JSON that knows its lines and columns.
+//!
+//! Callers: `cli::control`. Invariant: in YAML only `null`, `true`, `false` and the numbers of JSON are not text, so `on`, `no`
+//! and `010` stay what they look like.
+
+use serde_json::Value;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::tree::{self, Node, Shape};
+
+/// Line and column, both from 1.
+pub type Place = (usize, usize);
+
+/// One manifest, not checked yet.
+#[derive(Debug)]
+pub struct Document(Node);
+
+impl Document {
+    #[must_use]
+    pub fn json(&self) -> Value {
+        self.0.json()
+    }
+
+    /// Where the field at a JSON pointer stands, or the nearest one around it.
+    #[must_use]
+    pub fn place_of(&self, pointer: &str) -> Place {
+        let mut node = &self.0;
+        for part in pointer.split('/').skip(1) {
+            let name = part.replace("~1", "/").replace("~0", "~");
+            let member = node.children.iter().find(|child| child.name == name);
+            match member.or_else(|| node.children.get(part.parse::<usize>().ok()?)) {
+                Some(child) => node = child,
+                None => break,
+            }
+        }
+        (node.line, node.column)
+    }
+}
+
+/// The manifests of a file: its documents, the items of a list, or in TOML the tables `[[manifests]]`.
+///
+/// # Errors
+/// The first mistake of syntax.
+pub fn read(text: &str, is_toml: bool) -> Result<Vec<Document>, (Place, String)> {
+    let text = text.trim_start_matches('\u{feff}');
+    let documents = match is_toml {
+        true => Toml::read(text)?,
+        false => tree::documents(text, plain)?,
+    };
+    let manifests = documents.into_iter().flat_map(|node| match node.shape {
+        Shape::List | Shape::Scalar(Value::Null) => node.children,
+        _ => vec![node],
+    });
+    Ok(manifests.map(Document).collect())
+}
+
+fn plain(text: &str) -> Value {
+    match text {
+        "" | "~" | "null" | "Null" | "NULL" => Value::Null,
+        "true" | "True" | "TRUE" => true.into(),
+        "false" | "False" | "FALSE" => false.into(),
+        _ => text.parse().map_or_else(|_| text.into(), Value::Number),
+    }
+}
+
+struct Toml<'a> {
+    text: &'a str,
+    /// Where each line begins.
+    lines: Vec<usize>,
+}
+
+impl<'a> Toml<'a> {
+    fn read(text: &'a str) -> Result<Vec<Node>, (Place, String)> {
+        let file = Self {
+            text,
+            lines: [0]
+                .into_iter()
+                .chain(text.match_indices('\n').map(|(at, _)| at + 1))
+                .collect(),
+        };
+        let table = DeTable::parse(text).map_err(|error| {
+            (
+                file.place(error.span().unwrap_or_default().start),
+                format!("is not TOML: {}", error.message()),
+            )
+        })?;
+        let root = file.node("", 0, &DeValue::Table(table.into_inner()))?;
+        Ok(
+            if root.children.iter().all(|child| child.name == "manifests") {
+                root.children
+            } else {
+                vec![root]
+            },
+        )
+    }
+
+    fn place(&self, offset: usize) -> Place {
+        let line = self.lines.partition_point(|start| *start <= offset);
+        let before = self
+            .lines
+            .get(line - 1)
+            .and_then(|start| self.text.get(*start..offset));
+        (line, before.unwrap_or_default().chars().count() + 1)
+    }
+
+    fn node(
+        &self,
+        name: &str,
+        offset: usize,
+        value: &DeValue<'_>,
+    ) -> Result<Node, (Place, String)> {
+        let (line, column) = self.place(offset);
+        let number = |number: Option<serde_json::Number>| match number {
+            Some(number) => Ok(Shape::Scalar(number.into())),
+            None => Err((
+                (line, column),
+                "is a number that JSON does not have".to_owned(),
+            )),
+        };
+        let mut children = Ok(Vec::new());
+        let shape = match value {
+            DeValue::String(text) => Shape::Scalar(text.to_string().into()),
+            DeValue::Datetime(at) => Shape::Scalar(at.to_string().into()),
+            DeValue::Boolean(flag) => Shape::Scalar((*flag).into()),
+            DeValue::Integer(whole) => number(
+                i64::from_str_radix(whole.as_str(), whole.radix())
+                    .ok()
+                    .map(Into::into),
+            )?,
+            DeValue::Float(float) => number(
+                float
+                    .as_str()
+                    .parse()
+                    .ok()
+                    .and_then(serde_json::Number::from_f64),
+            )?,
+            DeValue::Array(items) => {
+                children = items
+                    .iter()
+                    .map(|item: &Spanned<_>| self.node("", item.span().start, item.get_ref()))
+                    .collect();
+                Shape::List
+            }
+            DeValue::Table(table) => {
+                children = table
+                    .iter()
+                    .map(|(name, value)| {
+                        self.node(name.get_ref(), name.span().start, value.get_ref())
+                    })
+                    .collect();
+                Shape::Map
+            }
+        };
+        Ok(Node {
+            line,
+            column,
+            last_line: line,
+            name: name.to_owned(),
+            shape,
+            children: children?,
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! The control plane: plans (`plans`), their steps and the end of holds (`resources`), and the guard of managed objects.
+//!
+//! Callers: [`crate::apply`], [`crate::operations`]; `api` and `leader` read through [`Registry`]. Invariants:
+//! 1. The definition of a managed object changes only by a step of a plan, or by force, which leaves a mark of drift.
+//! 2. Each step checks for itself all that gates it: hash, evaluation, approvals, and the base of each change.
+//!
+//! Tests: `reference::control`, and `api::tests::plans`.
+
+mod plans;
+mod registry;
+mod resources;
+#[cfg(test)]
+mod tests;
+
+pub use registry::Registry;
+
+use crate::apply::{Apply, NO_TENANT, Verdict, body};
+use crate::context::Context;
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_model::command::Command;
+use punctual_model::command::admin::{AdminCommand, DeleteQueue, PutQueue};
+use punctual_model::command::control::{ControlRefusal, ForceWrite};
+use punctual_model::command::operations::OperationItem;
+use punctual_model::command::outcome::{Outcome, Written};
+use punctual_model::command::schedules::ScheduleCommand;
+use punctual_model::control::{ResourceKind, ResourceName, Signed};
+use punctual_store::Family;
+use punctual_store::keys::control as keys;
+
+fn schedule(tenant: &TenantId, id: &ScheduleId) -> ResourceName {
+    ResourceName::new(ResourceKind::Schedule, format_args!("{tenant}/{id}"))
+}
+
+/// The resource whose definition a command writes or deletes. Pauses and triggers are not edits.
+pub(super) fn edited_by(command: &Command) -> Option<ResourceName> {
+    Some(match command {
+        Command::Schedule(ScheduleCommand::Put(put)) => schedule(&put.tenant, &put.id),
+        Command::Schedule(ScheduleCommand::Delete(delete)) => schedule(&delete.tenant, &delete.id),
+        Command::Schedule(ScheduleCommand::PutCalendar(put)) => ResourceName::new(
+            ResourceKind::Calendar,
+            format_args!("{}/{}", put.tenant, put.id),
+        ),
+        Command::Admin(AdminCommand::PutTenant(put)) => {
+            ResourceName::new(ResourceKind::Tenant, &put.tenant)
+        }
+        Command::Admin(
+            AdminCommand::PutQueue(PutQueue { queue, .. })
+            | AdminCommand::DeleteQueue(DeleteQueue { queue, .. }),
+        ) => ResourceName::new(ResourceKind::Queue, queue),
+        _ => return None,
+    })
+}
+
+pub(super) fn edited_by_item(item: &OperationItem) -> Option<ResourceName> {
+    match item {
+        OperationItem::Delete(delete) => Some(schedule(&delete.tenant, &delete.id)),
+        OperationItem::Update(update) => Some(schedule(&update.tenant, &update.id)),
+        _ => None,
+    }
+}
+
+/// Carries out a command, unless what it edits is managed.
+pub(super) fn guarded(
+    context: &mut Context<'_>,
+    edited: Option<ResourceName>,
+    command: &dyn Apply,
+) -> Verdict {
+    if let Some(name) = edited
+        && let Some(row) = Registry(&context.txn).resource(&name)?
+    {
+        return Ok(Err(ControlRefusal::Managed(row.collection).into()));
+    }
+    command.apply(context)
+}
+
+/// By the present caller, now.
+fn signed(context: &Context<'_>) -> Signed {
+    Signed {
+        by: context.caller.actor.as_str().to_owned(),
+        at: context.now,
+        reason: context.caller.reason.clone(),
+    }
+}
+
+impl Apply for ForceWrite {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        body(&self.write.command()).tenant(state)
+    }
+
+    fn reads(&self, rows: &mut Rows<'_>) {
+        body(&self.write.command()).reads(rows);
+    }
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let command = self.write.command();
+        let answer = body(&command).apply(context)?;
+        if let Ok(Outcome::Written { written, .. } | Outcome::Schedule { written, .. }) = &answer
+            && *written != Written::Unchanged
+            && let Some(name) = edited_by(&command)
+            && let Some(mut row) = Registry(&context.txn).resource(&name)?
+        {
+            row.drift.get_or_insert_with(|| signed(context));
+            row.revision = context.revision();
+            context.put(Family::Live, keys::resource(&name), &row)?;
+            context.audit(NO_TENANT, "resource.drift", name.to_string())?;
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,211 @@
+//! Storing a plan, and what people and policies say of it.
+
+use super::{Registry, signed};
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::context::Context;
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::limits;
+use punctual_base::time::Millis;
+use punctual_control::gate;
+use punctual_model::command::control::{
+    ControlRefusal, PlanReview, PutPlan, PutPlanPart, ReviewPlan,
+};
+use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::control::{ChangePlan, Evaluation, RuleEffect, Signed};
+use punctual_store::Family;
+use punctual_store::keys::control as keys;
+
+/// The plan with this hash, if it can still go on.
+pub(super) fn open(
+    context: &Context<'_>,
+    hash: &str,
+) -> Result<Result<ChangePlan, ControlRefusal>, Fault> {
+    let Some(plan) = Registry(&context.txn)
+        .plan(hash)?
+        .filter(|plan| plan.frozen.hash == hash)
+    else {
+        return Ok(Err(ControlRefusal::PlanNotFound));
+    };
+    Ok(gate::closed(&plan, context.now)
+        .map_or(Ok(plan), |status| Err(ControlRefusal::Status(status))))
+}
+
+pub(super) fn store(
+    context: &mut Context<'_>,
+    plan: &ChangePlan,
+    action: &str,
+) -> Result<(), Fault> {
+    context.put(Family::Live, keys::plan(&plan.frozen.hash), plan)?;
+    context.audit(NO_TENANT, action, plan.frozen.hash.clone())
+}
+
+fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
+    context.delete(Family::Live, keys::plan(&plan.frozen.hash));
+    for number in 0..plan.parts_stored {
+        context.delete(Family::Live, keys::part(&plan.frozen.hash, number));
+    }
+}
+
+/// The oldest plan goes; one that people have approved or begun goes last.
+fn make_room(context: &mut Context<'_>) -> Result<(), Fault> {
+    let (plans, now) = (Registry(&context.txn).plans()?, context.now);
+    let is_wanted = |plan: &&ChangePlan| {
+        gate::closed(plan, now).is_none() && (plan.applied > 0 || !plan.approvals.is_empty())
+    };
+    if plans.len() >= limits::PLANS.longest()
+        && let Some(oldest) = plans.iter().min_by_key(is_wanted)
+    {
+        forget(context, oldest);
+    }
+    Ok(())
+}
+
+/// The action of the audit record.
+fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str {
+    match gate::says(evaluation, RuleEffect::Deny) {
+        true => "plan.deny",
+        false => action,
+    }
+}
+
+impl Apply for PutPlan {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let (registry, now) = (Registry(&context.txn), context.now);
+        if !gate::is_current(&self.evaluation, &registry.state()?, now) {
+            return Ok(Err(ControlRefusal::PolicyMoved.into()));
+        }
+        let mut plan = ChangePlan {
+            frozen: self.frozen.clone(),
+            revision: context.revision(),
+            author: Signed {
+                by: self.author.clone(),
+                ..signed(context)
+            },
+            source_ref: self.source_ref.clone(),
+            expires_at: now.plus(Millis(limits::PLAN_LIFE_MS.max)),
+            evaluation: self.evaluation.clone(),
+            ..ChangePlan::default()
+        };
+        match registry.plan(&self.frozen.hash)? {
+            None => make_room(context)?,
+            // Two callers made it at once, and the other has begun to apply it.
+            Some(former)
+                if former.frozen == self.frozen
+                    && former.applied > 0
+                    && registry
+                        .moved(context.state, &registry.part_from(&former, 0)?)?
+                        .is_some() =>
+            {
+                return Ok(Err(Refusal::Superseded));
+            }
+            Some(former) => {
+                match former.frozen == self.frozen {
+                    true => plan.parts_stored = former.parts_stored,
+                    false => forget(context, &former),
+                }
+                // An approval is spent by the first change that it lets through.
+                let is_unspent =
+                    former.applied == 0 && former.rejected.is_none() && now < former.expires_at;
+                if former.frozen.hash == self.frozen.hash && is_unspent {
+                    (plan.author, plan.approvals) = (former.author, former.approvals);
+                    plan.source_ref = plan.source_ref.or(former.source_ref);
+                }
+            }
+        }
+        store(
+            context,
+            &plan,
+            unless_denied(&self.evaluation, "plan.create"),
+        )?;
+        Ok(Ok(Outcome::Processed {
+            done: plan.parts_stored,
+        }))
+    }
+}
+
+impl Apply for PutPlanPart {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let fits = |plan: &ChangePlan| {
+            let count = plan.frozen.parts.get(self.number as usize);
+            (&plan.frozen.hash, &plan.frozen.base_hash) == (&self.hash, &self.base_hash)
+                && self.number <= plan.parts_stored
+                && count.is_some_and(|count| *count as usize == self.part.changes.len())
+        };
+        let Some(mut plan) = Registry(&context.txn).plan(&self.hash)?.filter(fits) else {
+            return Ok(Err(Refusal::Superseded));
+        };
+        if self.number == plan.parts_stored {
+            plan.parts_stored += 1;
+            context.put(
+                Family::Live,
+                keys::part(&self.hash, self.number),
+                &self.part,
+            )?;
+            context.put(Family::Live, keys::plan(&self.hash), &plan)?;
+        }
+        Ok(Ok(Outcome::Done))
+    }
+}
+
+impl Apply for ReviewPlan {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let mut plan = match open(context, &self.hash)? {
+            Ok(plan) => plan,
+            Err(refusal) => return Ok(Err(refusal.into())),
+        };
+        let action = match &self.review {
+            PlanReview::Approve(by) => {
+                if let Err(refusal) = gate::may_approve(&plan, by) {
+                    return Ok(Err(refusal.into()));
+                }
+                plan.approvals.retain(|approval| approval.by != *by);
+                if plan.approvals.len() >= limits::APPROVALS.longest() {
+                    plan.approvals.remove(0);
+                }
+                plan.approvals.push(Signed {
+                    by: by.clone(),
+                    ..signed(context)
+                });
+                "plan.approve"
+            }
+            PlanReview::Reject => {
+                plan.rejected = Some(signed(context));
+                "plan.reject"
+            }
+            PlanReview::Stale(name) => {
+                plan.stale = Some(name.clone());
+                "plan.stale"
+            }
+            PlanReview::Evaluate(evaluation) => {
+                if !gate::is_current(evaluation, &Registry(&context.txn).state()?, context.now) {
+                    return Ok(Err(ControlRefusal::PolicyMoved.into()));
+                }
+                plan.evaluation = evaluation.clone();
+                unless_denied(evaluation, "plan.evaluate")
+            }
+        };
+        store(context, &plan, action)?;
+        Ok(Ok(Outcome::Done))
+    }
+}

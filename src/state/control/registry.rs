@@ -1,0 +1,199 @@
+//! Reads the rows of the control plane, for apply and for everybody else.
+
+use std::ops::{ControlFlow, Range};
+
+use crate::resident::{Resident, read};
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantId;
+use punctual_base::limits;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::control::{
+    ChangeBase, ChangePlan, ControlState, PlanPart, PlannedChange, ResourceKind, ResourceName,
+    ResourceSpec,
+};
+use punctual_model::schedule::Schedule;
+use punctual_store::keys::{self as object_keys, control as keys};
+use punctual_store::{Direction, Family, KeyRange, View, value};
+
+/// Every method may fail with any [`Fault`] of reading or decoding.
+#[derive(Clone, Copy)]
+pub struct Registry<'a>(pub &'a dyn View);
+
+/// The earlier versions that are kept beside version `newest`.
+pub(super) fn earlier(newest: u64) -> Range<u64> {
+    (newest + 1)
+        .saturating_sub(limits::RESOURCE_VERSIONS.max)
+        .max(1)..newest
+}
+
+impl Registry<'_> {
+    pub fn state(self) -> Result<ControlState, Fault> {
+        Ok(read(self.0, Family::Live, &[keys::STATE])?.unwrap_or_default())
+    }
+
+    pub fn resource(self, name: &ResourceName) -> Result<Option<ResourceSpec>, Fault> {
+        read(self.0, Family::Live, &keys::resource(name))
+    }
+
+    /// An earlier version, if it is still kept.
+    pub fn version(self, name: &ResourceName, version: u64) -> Result<Option<ResourceSpec>, Fault> {
+        read(self.0, Family::Live, &keys::version(name, version))
+    }
+
+    /// The versions before `row`, newest first.
+    pub fn history(self, row: &ResourceSpec) -> Result<Vec<ResourceSpec>, Fault> {
+        earlier(row.version)
+            .rev()
+            .filter_map(|version| self.version(&row.name, version).transpose())
+            .collect()
+    }
+
+    /// Up to `max` resources behind `after`, of one collection or of all.
+    pub fn resources(
+        self,
+        collection: Option<&str>,
+        after: Option<&ResourceName>,
+        max: usize,
+    ) -> Result<Vec<ResourceSpec>, Fault> {
+        let prefix = collection.map_or(vec![keys::RESOURCE], keys::members);
+        let mut range = KeyRange::prefix(&prefix);
+        if let Some(after) = after {
+            range.from = collection.map_or(keys::resource(after), |collection| {
+                keys::member(collection, after)
+            });
+            range.from.push(0);
+        }
+        let names = self.names(&range, prefix.len(), max)?;
+        names
+            .iter()
+            .filter_map(|name| self.resource(name).transpose())
+            .collect()
+    }
+
+    /// The first resource that is the tenant or belongs to it.
+    pub fn any_of(self, tenant: &TenantId) -> Result<Option<ResourceName>, Fault> {
+        let mut found = self
+            .resource(&ResourceName::new(ResourceKind::Tenant, tenant))?
+            .map(|row| row.name);
+        for kind in [ResourceKind::Calendar, ResourceKind::Schedule] {
+            let prefix = keys::resource(&ResourceName::new(kind, format_args!("{tenant}/")));
+            found = found.or(self.names(&KeyRange::prefix(&prefix), 1, 1)?.pop());
+        }
+        Ok(found)
+    }
+
+    /// Up to `max` resources whose hold has ended at `now`.
+    pub fn ended_holds(self, now: Timestamp, max: usize) -> Result<Vec<ResourceName>, Fault> {
+        let range = KeyRange::new(vec![keys::HOLD], keys::holds_from(now.plus(Millis(1))));
+        self.names(&range, keys::HOLD_PREFIX_LEN, max)
+    }
+
+    fn names(self, range: &KeyRange, from: usize, max: usize) -> Result<Vec<ResourceName>, Fault> {
+        self.scan(range, max, |key, _| {
+            keys::name_in(key, from).ok_or_else(|| Fault::corrupt("the key of a resource"))
+        })
+    }
+
+    fn scan<T>(
+        self,
+        range: &KeyRange,
+        max: usize,
+        read: impl Fn(&[u8], &[u8]) -> Result<T, Fault>,
+    ) -> Result<Vec<T>, Fault> {
+        let mut found = Vec::new();
+        self.0.scan(
+            Family::Live,
+            range,
+            Direction::Forward,
+            &mut |key, bytes| {
+                if found.len() >= max {
+                    return ControlFlow::Break(());
+                }
+                found.push(read(key, bytes));
+                ControlFlow::Continue(())
+            },
+        )?;
+        found.into_iter().collect()
+    }
+
+    /// By its id. Whoever has a hash compares it.
+    pub fn plan(self, id: &str) -> Result<Option<ChangePlan>, Fault> {
+        read(self.0, Family::Live, &keys::plan(id))
+    }
+
+    /// All, oldest first.
+    pub fn plans(self) -> Result<Vec<ChangePlan>, Fault> {
+        let mut plans: Vec<ChangePlan> =
+            self.scan(&KeyRange::prefix(&[keys::PLAN]), usize::MAX, |_, bytes| {
+                value::decode(bytes)
+            })?;
+        plans.sort_by_key(|plan| plan.revision);
+        Ok(plans)
+    }
+
+    /// The changes from number `from` to the end of its part.
+    pub fn part_from(self, plan: &ChangePlan, from: u32) -> Result<Vec<PlannedChange>, Fault> {
+        let Some((number, place)) = plan.frozen.place_of(from) else {
+            return Ok(Vec::new());
+        };
+        let part: Option<PlanPart> =
+            read(self.0, Family::Live, &keys::part(&plan.frozen.hash, number))?;
+        Ok(part
+            .unwrap_or_default()
+            .changes
+            .into_iter()
+            .skip(place)
+            .collect())
+    }
+
+    pub fn changes(self, plan: &ChangePlan) -> Result<Vec<PlannedChange>, Fault> {
+        let (mut changes, mut from) = (Vec::new(), 0);
+        for count in &plan.frozen.parts {
+            changes.extend(self.part_from(plan, from)?);
+            from += count;
+        }
+        Ok(changes)
+    }
+
+    /// The first of `changes` that was planned from something else than is there now.
+    pub fn moved(
+        self,
+        state: &Resident,
+        changes: &[PlannedChange],
+    ) -> Result<Option<ResourceName>, Fault> {
+        for change in changes {
+            if self.base(state, &change.name)? != change.base {
+                return Ok(Some(change.name.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    fn base(self, state: &Resident, name: &ResourceName) -> Result<ChangeBase, Fault> {
+        if let Some(row) = self.resource(name)? {
+            return Ok(ChangeBase::Managed(row.revision));
+        }
+        let tenant = name
+            .tenant()
+            .and_then(|tenant| state.tenant_numbers.get(tenant));
+        let revision = match name.kind {
+            ResourceKind::Tenant => tenant.and_then(|no| Some(state.tenants.get(no)?.revision)),
+            ResourceKind::Queue => state
+                .queue_numbers
+                .get(name.name.as_str())
+                .and_then(|no| Some(state.queues.get(no)?.revision)),
+            ResourceKind::Schedule => match tenant.zip(name.schedule()) {
+                Some((no, (_, id))) => {
+                    read::<Schedule>(self.0, Family::Live, &object_keys::schedule(*no, &id))?
+                        .map(|row| row.revision)
+                }
+                None => None,
+            },
+            ResourceKind::Calendar => tenant.zip(name.calendar()).and_then(|(no, (_, id))| {
+                Some(state.almanac.versions(*no, id.as_str()).first()?.revision)
+            }),
+            ResourceKind::Policy => None,
+        };
+        Ok(revision.map_or(ChangeBase::Absent, ChangeBase::Unmanaged))
+    }
+}

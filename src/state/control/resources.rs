@@ -1,0 +1,286 @@
+//! What changes managed resources: the steps of plans, and the end of holds.
+
+use super::registry::earlier;
+use super::{Registry, plans, signed};
+use crate::apply::{Apply, NO_TENANT, Verdict, body};
+use crate::context::Context;
+use crate::prefetch::Rows;
+use crate::quotas::within;
+use crate::resident::Resident;
+use crate::schedules;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{QueueId, TenantNo};
+use punctual_base::limits;
+use punctual_control::{gate, rules};
+use punctual_model::command::admin::DeleteQueue;
+use punctual_model::command::control::{ControlRefusal, EndHolds, PlanItem, StepPlan};
+use punctual_model::command::outcome::{Outcome, Quota, Refusal};
+use punctual_model::command::schedules::{DeleteSchedule, PutCalendar};
+use punctual_model::command::{Command, Expect};
+use punctual_model::control::{
+    ChangeAction, ChangePlan, ControlState, PART_CHANGES, PlannedChange, PolicyVersion,
+    ResourceKind, ResourceName, ResourceSpec,
+};
+use punctual_model::schedule::ScheduleState;
+use punctual_store::Family;
+use punctual_store::keys::control as keys;
+
+impl Apply for StepPlan {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let mut plan = match plans::open(context, &self.hash)? {
+            Ok(plan) if plan.applied == self.seen => plan,
+            Ok(_) => return Ok(Err(Refusal::Superseded)),
+            Err(refusal) => return Ok(Err(refusal.into())),
+        };
+        let registry = Registry(&context.txn);
+        let (mut state, changes) = (registry.state()?, registry.part_from(&plan, self.seen)?);
+        if let Err(refusal) = gate::may_step(&plan, &state, &changes, context.now) {
+            return Ok(Err(refusal.into()));
+        }
+        if let Some(name) = registry.moved(context.state, &changes)? {
+            return Ok(Err(ControlRefusal::BaseMoved(name).into()));
+        }
+        for (change, item) in changes.iter().zip(&self.items) {
+            match carry_out(context, &mut state, &plan, change, item)? {
+                Ok(true) => plan.applied += 1,
+                Err(refusal) if plan.applied == self.seen => return Ok(Err(refusal)),
+                Ok(false) | Err(_) => break,
+            }
+        }
+        context.put(Family::Live, vec![keys::STATE], &state)?;
+        plans::store(context, &plan, "plan.apply")?;
+        Ok(Ok(Outcome::Processed {
+            done: plan.applied - self.seen,
+        }))
+    }
+}
+
+/// `false`: a write behind the first was refused. The next step repeats them all, and the first then changes nothing.
+fn carry_out(
+    context: &mut Context<'_>,
+    state: &mut ControlState,
+    plan: &ChangePlan,
+    change: &PlannedChange,
+    item: &PlanItem,
+) -> Result<Result<bool, Refusal>, Fault> {
+    let former = Registry(&context.txn).resource(&change.name)?;
+    if former.is_none()
+        && let Err(refusal) = may_manage(context.state, state, &change.name)
+    {
+        return Ok(Err(refusal));
+    }
+    let is_held = change.action == ChangeAction::Delete;
+    let paused_by_hold = is_held && fires(context, &change.name)?;
+    for (place, write) in item.writes.iter().enumerate() {
+        if let Err(refusal) = body(&write.command()).apply(context)? {
+            return Ok(if place == 0 { Err(refusal) } else { Ok(false) });
+        }
+    }
+    if let Some(row) = former
+        .as_ref()
+        .filter(|_| change.action == ChangeAction::Release)
+    {
+        return forget(context, state, row, "resource.release").map(|()| Ok(true));
+    }
+    let former = match former {
+        Some(row) => keep(context, row)?,
+        None => {
+            state.resource_count += 1;
+            context.txn.put(
+                Family::Live,
+                keys::member(&plan.frozen.collection, &change.name),
+                Vec::new(),
+            );
+            ResourceSpec {
+                resource_id: format!("{}.{}", context.revision(), plan.applied),
+                ..ResourceSpec::default()
+            }
+        }
+    };
+    let row = ResourceSpec {
+        resource_id: former.resource_id,
+        name: change.name.clone(),
+        collection: plan.frozen.collection.clone(),
+        desired: change.after.clone().unwrap_or(former.desired),
+        version: former.version + 1,
+        revision: context.revision(),
+        plan: plan.frozen.hash.clone(),
+        policy_version: plan.evaluation.policy_version,
+        updated: signed(context),
+        held_until: is_held.then(|| context.now.plus(plan.frozen.hold)),
+        paused_by_hold,
+        drift: former.drift.filter(|_| is_held),
+        pinned: change.pinned.clone(),
+    };
+    if let Some(until) = row.held_until {
+        context
+            .txn
+            .put(Family::Live, keys::hold(until, &row.name), Vec::new());
+    }
+    if let Some(policy) = &item.policy {
+        put_policy(context, state, policy, row.version)?;
+    }
+    context.put(Family::Live, keys::resource(&row.name), &row)?;
+    Ok(Ok(true))
+}
+
+/// Whether a resource may be added. A tenant that has one is not deleted, so the others need no check.
+fn may_manage(memory: &Resident, state: &ControlState, name: &ResourceName) -> Result<(), Refusal> {
+    let tenant = name
+        .tenant()
+        .and_then(|tenant| memory.tenant_numbers.get(tenant));
+    if let Some(operation) = tenant.and_then(|no| memory.tenants.get(no)?.deletion) {
+        return Err(Refusal::TenantDeleting { operation });
+    }
+    if name.kind == ResourceKind::Policy {
+        within(
+            Quota::Policies,
+            limits::POLICIES.max,
+            state.policies.len() as u64,
+        )?;
+    }
+    within(
+        Quota::Resources,
+        limits::RESOURCES.max,
+        state.resource_count,
+    )
+}
+
+/// Makes `row` an earlier version.
+fn keep(context: &mut Context<'_>, row: ResourceSpec) -> Result<ResourceSpec, Fault> {
+    context.put(Family::Live, keys::version(&row.name, row.version), &row)?;
+    for dropped in earlier(row.version).start..earlier(row.version + 1).start {
+        context.delete(Family::Live, keys::version(&row.name, dropped));
+    }
+    if let Some(until) = row.held_until {
+        context.delete(Family::Live, keys::hold(until, &row.name));
+    }
+    Ok(row)
+}
+
+fn put_policy(
+    context: &mut Context<'_>,
+    state: &mut ControlState,
+    policy: &PolicyVersion,
+    version: u64,
+) -> Result<(), Fault> {
+    let (now, effective_at) = (context.now, policy.effective_at.max(context.now));
+    let versions = state.policies.entry(policy.policy_id.clone()).or_default();
+    let meanwhile = rules::in_effect(versions, now)
+        .filter(|_| effective_at > now)
+        .cloned();
+    *versions = meanwhile
+        .into_iter()
+        .chain([PolicyVersion {
+            version,
+            effective_at,
+            ..policy.clone()
+        }])
+        .collect();
+    state.policy_version += 1;
+    context.audit(NO_TENANT, "policy.put", policy.policy_id.clone())
+}
+
+/// Removes every row of a resource. Its object is not touched; a policy has none, and ends.
+fn forget(
+    context: &mut Context<'_>,
+    state: &mut ControlState,
+    row: &ResourceSpec,
+    action: &str,
+) -> Result<(), Fault> {
+    let name = &row.name;
+    let own = [keys::resource(name), keys::member(&row.collection, name)];
+    let versions = earlier(row.version).map(|version| keys::version(name, version));
+    for key in versions
+        .chain(own)
+        .chain(row.held_until.map(|until| keys::hold(until, name)))
+    {
+        context.delete(Family::Live, key);
+    }
+    state.resource_count = state.resource_count.saturating_sub(1);
+    if name.kind == ResourceKind::Policy {
+        state.policies.remove(&name.name);
+        state.policy_version += 1;
+    }
+    context.audit(NO_TENANT, action, name.to_string())
+}
+
+/// Whether it is a schedule, and active.
+fn fires(context: &Context<'_>, name: &ResourceName) -> Result<bool, Fault> {
+    let Some((Ok(tenant), id)) = name
+        .schedule()
+        .map(|(tenant, id)| (context.tenant(&tenant), id))
+    else {
+        return Ok(false);
+    };
+    Ok(schedules::load(context, tenant, &id)?
+        .is_some_and(|(_, status)| status.state == ScheduleState::Active))
+}
+
+fn deletion(name: &ResourceName) -> Option<Command> {
+    let expect = Expect::Any;
+    match name.kind {
+        ResourceKind::Schedule => name
+            .schedule()
+            .map(|(tenant, id)| DeleteSchedule { tenant, id, expect }.into()),
+        ResourceKind::Queue => QueueId::new(&name.name)
+            .ok()
+            .map(|queue| DeleteQueue { queue, expect }.into()),
+        ResourceKind::Calendar => name.calendar().map(|(tenant, id)| {
+            PutCalendar {
+                tenant,
+                id,
+                spec: None,
+                expect,
+            }
+            .into()
+        }),
+        ResourceKind::Tenant | ResourceKind::Policy => None,
+    }
+}
+
+impl Apply for EndHolds {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let (mut state, mut done) = (Registry(&context.txn).state()?, 0);
+        for name in self.names.iter().take(PART_CHANGES) {
+            let is_over =
+                |row: &ResourceSpec| row.held_until.is_some_and(|until| until <= context.now);
+            let Some(row) = Registry(&context.txn).resource(name)?.filter(is_over) else {
+                continue;
+            };
+            let is_deleted = match deletion(name) {
+                // Somebody has resumed it, and so needs it.
+                Some(_) if fires(context, name)? => false,
+                Some(command) => body(&command).apply(context)?.is_ok(),
+                None => true,
+            };
+            forget(
+                context,
+                &mut state,
+                &row,
+                if is_deleted {
+                    "resource.delete"
+                } else {
+                    "resource.release"
+                },
+            )?;
+            done += 1;
+        }
+        if done > 0 {
+            context.put(Family::Live, vec![keys::STATE], &state)?;
+        }
+        Ok(Ok(Outcome::Processed { done }))
+    }
+}

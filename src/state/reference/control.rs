@@ -1,0 +1,512 @@
+//! Plans and managed resources. Histories are too short for the bounds on their numbers, and their policies name names
+//! without globs.
+
+use std::collections::BTreeMap;
+
+use super::{Answer, Model, since_start};
+use punctual_base::ids::{QueueId, TenantId};
+use punctual_base::time::Millis;
+use punctual_model::command::admin::{AdminCommand, DeleteQueue};
+use punctual_model::command::control::*;
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::command::schedules::{DeleteSchedule, ScheduleCommand};
+use punctual_model::command::{Command, Expect};
+use punctual_model::control::*;
+use punctual_model::schedule::ScheduleState;
+use punctual_store::value::{Stored, encode};
+
+#[derive(Default)]
+pub(super) struct Control {
+    /// `None` before the first step.
+    pub(super) state: Option<ControlState>,
+    /// Every version, oldest first.
+    pub(super) resources: BTreeMap<ResourceName, Vec<ResourceSpec>>,
+    pub(super) plans: BTreeMap<String, (ChangePlan, Vec<PlanPart>)>,
+}
+
+impl Control {
+    fn newest(&self, name: &ResourceName) -> Option<&ResourceSpec> {
+        self.resources.get(name)?.last()
+    }
+
+    pub(super) fn policy_version(&self) -> u64 {
+        self.state.as_ref().map_or(0, |state| state.policy_version)
+    }
+
+    /// As `STORAGE.md` lays them out.
+    pub(super) fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        fn bytes(row: &impl Stored) -> Vec<u8> {
+            encode(row).expect("encodes")
+        }
+        let mut rows = BTreeMap::new();
+        let mut put = |key: &[&[u8]], value| drop(rows.insert(key.concat(), value));
+        if let Some(state) = self.state.clone() {
+            put(
+                &[b"X"],
+                bytes(&ControlState {
+                    resource_count: self.resources.len() as u64,
+                    ..state
+                }),
+            );
+        }
+        for (name, versions) in &self.resources {
+            let (row, earlier) = versions.split_last().expect("a version");
+            let name = [&[name.kind as u8], name.name.as_bytes()].concat();
+            put(&[b"R", &name], bytes(row));
+            put(&[b"r", row.collection.as_bytes(), &[0], &name], Vec::new());
+            if let Some(until) = row.held_until {
+                put(
+                    &[
+                        b"x",
+                        &since_start(until).to_be_bytes(),
+                        &[255 - name[0]],
+                        &name,
+                    ],
+                    Vec::new(),
+                );
+            }
+            for old in earlier.iter().rev().take(19) {
+                put(&[b"V", &name, &[0], &old.version.to_be_bytes()], bytes(old));
+            }
+        }
+        for (hash, (plan, parts)) in &self.plans {
+            put(&[b"P", hash.as_bytes()], bytes(plan));
+            for (number, part) in (0_u32..).zip(parts) {
+                put(&[b"p", hash.as_bytes(), &number.to_be_bytes()], bytes(part));
+            }
+        }
+        rows
+    }
+}
+
+pub(super) fn edited(command: &Command) -> Option<ResourceName> {
+    ResourceName::parse(&match command {
+        Command::Admin(AdminCommand::PutTenant(c)) => format!("Tenant/{}", c.tenant),
+        Command::Admin(AdminCommand::PutQueue(c)) => format!("Queue/{}", c.queue),
+        Command::Admin(AdminCommand::DeleteQueue(c)) => format!("Queue/{}", c.queue),
+        Command::Schedule(ScheduleCommand::Put(c)) => format!("Schedule/{}/{}", c.tenant, c.id),
+        Command::Schedule(ScheduleCommand::Delete(c)) => format!("Schedule/{}/{}", c.tenant, c.id),
+        _ => return None,
+    })
+}
+
+fn has(evaluation: &Evaluation, effect: RuleEffect) -> bool {
+    evaluation
+        .findings
+        .iter()
+        .any(|one| one.effect == effect && !one.is_shadow)
+}
+
+fn refuse(holds: bool, status: PlanStatus) -> Result<(), ControlRefusal> {
+    if holds {
+        Err(ControlRefusal::Status(status))
+    } else {
+        Ok(())
+    }
+}
+
+fn is_approver(plan: &ChangePlan, approvers: &Approvers, by: &String) -> bool {
+    approvers.group.contains(by) && (*by != plan.author.by || approvers.allow_author)
+}
+
+impl Model {
+    pub(super) fn unmanaged(&self, name: Option<ResourceName>) -> Result<(), Refusal> {
+        match name.and_then(|name| self.control.newest(&name)) {
+            Some(row) => Err(ControlRefusal::Managed(row.collection.clone()).into()),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn control(&mut self, command: &ControlCommand) -> Answer {
+        match command {
+            ControlCommand::PutPlan(c) => self.put_plan(c),
+            ControlCommand::PutPart(c) => self.put_part(c),
+            ControlCommand::Review(c) => self.review_plan(c),
+            ControlCommand::Step(c) => self.step_plan(c),
+            ControlCommand::Force(c) => self.force(&c.write.command()),
+        }
+    }
+
+    fn signed(&self, by: &str) -> Signed {
+        Signed {
+            by: by.to_owned(),
+            at: self.now,
+            reason: self.caller.reason.clone(),
+        }
+    }
+
+    fn force(&mut self, command: &Command) -> Answer {
+        let outcome = self.unguarded(command)?;
+        let is_same = matches!(outcome, Outcome::Written { written, .. } | Outcome::Schedule { written, .. } if written == Written::Unchanged);
+        let (signed, revision) = (self.signed(self.caller.actor.as_str()), self.revision());
+        let name = edited(command).filter(|_| !is_same).unwrap_or_default();
+        if let Some(row) = self
+            .control
+            .resources
+            .get_mut(&name)
+            .and_then(|all| all.last_mut())
+        {
+            (row.drift, row.revision) = (row.drift.take().or(Some(signed)), revision);
+            self.audit(0, "resource.drift", name.to_string());
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn still_holds(&self, evaluation: &Evaluation) -> Result<(), ControlRefusal> {
+        let is_over = evaluation
+            .valid_until
+            .is_some_and(|until| until <= self.now);
+        match is_over || evaluation.policy_version != self.control.policy_version() {
+            true => Err(ControlRefusal::PolicyMoved),
+            false => Ok(()),
+        }
+    }
+
+    fn put_plan(&mut self, command: &PutPlan) -> Answer {
+        self.still_holds(&command.evaluation)?;
+        let hash = &command.frozen.hash;
+        let (old, mut parts) = self.control.plans.get(hash).cloned().unwrap_or_default();
+        if old.frozen != command.frozen {
+            parts.clear();
+        } else if old.applied > 0 && self.unmoved(&parts[0].changes).is_err() {
+            return Err(Refusal::Superseded);
+        }
+        let kept = Some(old)
+            .filter(|old| old.applied == 0 && old.rejected.is_none() && old.expires_at > self.now);
+        let kept = kept.unwrap_or(ChangePlan {
+            author: self.signed(&command.author),
+            ..ChangePlan::default()
+        });
+        let done = parts.len() as u32;
+        let plan = ChangePlan {
+            frozen: command.frozen.clone(),
+            revision: self.revision(),
+            source_ref: command.source_ref.clone().or(kept.source_ref),
+            expires_at: self.now.plus(Millis::days(7)),
+            evaluation: command.evaluation.clone(),
+            stale: None,
+            parts_stored: done,
+            ..kept
+        };
+        self.audit(
+            0,
+            if has(&plan.evaluation, RuleEffect::Deny) {
+                "plan.deny"
+            } else {
+                "plan.create"
+            },
+            hash.clone(),
+        );
+        self.control.plans.insert(hash.clone(), (plan, parts));
+        Ok(Outcome::Processed { done })
+    }
+
+    fn put_part(&mut self, command: &PutPlanPart) -> Answer {
+        let (plan, parts) = self
+            .control
+            .plans
+            .get_mut(&command.hash)
+            .ok_or(Refusal::Superseded)?;
+        let (number, count) = (command.number as usize, command.part.changes.len() as u32);
+        if plan.frozen.base_hash != command.base_hash
+            || number > parts.len()
+            || plan.frozen.parts.get(number) != Some(&count)
+        {
+            return Err(Refusal::Superseded);
+        }
+        parts.extend((number == parts.len()).then(|| command.part.clone()));
+        plan.parts_stored = parts.len() as u32;
+        Ok(Outcome::Done)
+    }
+
+    /// A plan that goes on, with what is left of its next part.
+    pub(super) fn open_plan(
+        &self,
+        hash: &str,
+    ) -> Result<(ChangePlan, Vec<PlannedChange>), ControlRefusal> {
+        let (plan, parts) = self
+            .control
+            .plans
+            .get(hash)
+            .ok_or(ControlRefusal::PlanNotFound)?;
+        refuse(
+            plan.applied == plan.frozen.parts.iter().sum::<u32>(),
+            PlanStatus::Succeeded,
+        )?;
+        refuse(plan.rejected.is_some(), PlanStatus::Rejected)?;
+        refuse(plan.stale.is_some(), PlanStatus::Stale)?;
+        refuse(self.now >= plan.expires_at, PlanStatus::Expired)?;
+        refuse(parts.len() != plan.frozen.parts.len(), PlanStatus::Draft)?;
+        let mut tails = parts
+            .iter()
+            .flat_map(|part| (0..part.changes.len()).map(|from| part.changes[from..].to_vec()));
+        Ok((
+            plan.clone(),
+            tails.nth(plan.applied as usize).expect("a change"),
+        ))
+    }
+
+    fn keep_plan(&mut self, plan: ChangePlan, action: &str) {
+        let hash = plan.frozen.hash.clone();
+        self.control.plans.get_mut(&hash).expect("a plan").0 = plan;
+        self.audit(0, action, hash);
+    }
+
+    fn review_plan(&mut self, command: &ReviewPlan) -> Answer {
+        let (mut plan, _) = self.open_plan(&command.hash)?;
+        let action;
+        match command.review.clone() {
+            PlanReview::Approve(by) => {
+                let required = &plan.evaluation.required;
+                if !required.is_empty()
+                    && required
+                        .values()
+                        .all(|approvers| !is_approver(&plan, approvers, &by))
+                {
+                    return Err(if by == plan.author.by {
+                        ControlRefusal::OwnPlan
+                    } else {
+                        ControlRefusal::NoApprover
+                    }
+                    .into());
+                }
+                plan.approvals.retain(|one| one.by != by);
+                plan.approvals.push(self.signed(&by));
+                action = "plan.approve";
+            }
+            PlanReview::Reject => {
+                (plan.rejected, action) =
+                    (Some(self.signed(self.caller.actor.as_str())), "plan.reject")
+            }
+            PlanReview::Stale(name) => (plan.stale, action) = (Some(name), "plan.stale"),
+            PlanReview::Evaluate(evaluation) => {
+                self.still_holds(&evaluation)?;
+                action = if has(&evaluation, RuleEffect::Deny) {
+                    "plan.deny"
+                } else {
+                    "plan.evaluate"
+                };
+                plan.evaluation = evaluation;
+            }
+        }
+        self.keep_plan(plan, action);
+        Ok(Outcome::Done)
+    }
+
+    fn schedule_of_resource(&self, name: &ResourceName) -> Option<&super::Planned> {
+        let (tenant, id) = name.schedule()?;
+        self.schedules
+            .get(&(self.tenant(&tenant).ok()?, id.to_string()))
+    }
+
+    fn is_firing(&self, name: &ResourceName) -> bool {
+        self.schedule_of_resource(name)
+            .is_some_and(|one| one.status.state == ScheduleState::Active)
+    }
+
+    pub(super) fn base_of(&self, name: &ResourceName) -> ChangeBase {
+        let object = match name.kind {
+            ResourceKind::Tenant => self
+                .tenant(&TenantId::new(&name.name).expect("a name"))
+                .ok()
+                .map(|no| self.tenants[&no].revision),
+            ResourceKind::Queue => self
+                .queue(&QueueId::new(&name.name).expect("a name"))
+                .map(|no| self.queues[&no].revision),
+            _ => self.schedule_of_resource(name).map(|one| one.row.revision),
+        };
+        let managed = self
+            .control
+            .newest(name)
+            .map(|row| ChangeBase::Managed(row.revision));
+        managed
+            .or(object.map(ChangeBase::Unmanaged))
+            .unwrap_or(ChangeBase::Absent)
+    }
+
+    pub(super) fn unmoved(&self, changes: &[PlannedChange]) -> Result<(), ControlRefusal> {
+        let moved = changes
+            .iter()
+            .find(|change| change.base != self.base_of(&change.name));
+        moved.map_or(Ok(()), |change| {
+            Err(ControlRefusal::BaseMoved(change.name.clone()))
+        })
+    }
+
+    fn may_step(&self, plan: &ChangePlan, changes: &[PlannedChange]) -> Result<(), ControlRefusal> {
+        self.still_holds(&plan.evaluation)?;
+        refuse(has(&plan.evaluation, RuleEffect::Deny), PlanStatus::Denied)?;
+        for approvers in plan.evaluation.required.values() {
+            let counts = |one: &&Signed| {
+                self.now.since(one.at) < approvers.expires_after
+                    && is_approver(plan, approvers, &one.by)
+            };
+            refuse(
+                plan.approvals.iter().filter(counts).count() < approvers.count as usize,
+                PlanStatus::AwaitingApproval,
+            )?;
+        }
+        refuse(
+            has(&plan.evaluation, RuleEffect::Wait),
+            PlanStatus::AwaitingWindow,
+        )?;
+        for versions in self
+            .control
+            .state
+            .iter()
+            .flat_map(|state| state.policies.values())
+        {
+            let policy = versions
+                .iter()
+                .filter(|one| one.effective_at <= self.now)
+                .max_by_key(|one| one.version);
+            if let Some(policy) = policy.filter(|one| one.status == PolicyStatus::Active) {
+                let mut written = changes.iter().filter(|change| {
+                    change.after.is_some() && change.name.kind != ResourceKind::Policy
+                });
+                refuse(
+                    written.any(|change| !policy.rules.allowed_names.contains(&change.name.name)),
+                    PlanStatus::Denied,
+                )?;
+            }
+        }
+        self.unmoved(changes)
+    }
+
+    fn step_plan(&mut self, command: &StepPlan) -> Answer {
+        let (mut plan, changes) = self.open_plan(&command.hash)?;
+        if plan.applied != command.seen {
+            return Err(Refusal::Superseded);
+        }
+        self.may_step(&plan, &changes)?;
+        let mut has_written = false;
+        'changes: for (change, item) in changes.iter().zip(&command.items) {
+            let owner = self
+                .tenants
+                .values()
+                .find(|row| change.name.tenant() == Some(row.id.as_str()));
+            match owner.and_then(|row| row.deletion) {
+                Some(_) if has_written => break,
+                Some(operation) => return Err(Refusal::TenantDeleting { operation }),
+                None => {}
+            }
+            let was_firing = self.is_firing(&change.name);
+            for write in &item.writes {
+                match self.unguarded(&write.command()) {
+                    Ok(_) => has_written = true,
+                    Err(_) if has_written => break 'changes,
+                    Err(refusal) => return Err(refusal),
+                }
+            }
+            match change.action {
+                ChangeAction::Release => self.forget_resource(&change.name, "resource.release"),
+                _ => self.next_version(&plan, change, item, was_firing),
+            }
+            plan.applied += 1;
+            has_written = true;
+        }
+        self.control.state.get_or_insert_default();
+        let done = plan.applied - command.seen;
+        self.keep_plan(plan, "plan.apply");
+        Ok(Outcome::Processed { done })
+    }
+
+    fn next_version(
+        &mut self,
+        plan: &ChangePlan,
+        change: &PlannedChange,
+        item: &PlanItem,
+        was_firing: bool,
+    ) {
+        let resource_id = format!("{}.{}", self.revision(), plan.applied);
+        let first = ResourceSpec {
+            resource_id,
+            name: change.name.clone(),
+            collection: plan.frozen.collection.clone(),
+            ..ResourceSpec::default()
+        };
+        let mut row = self.control.newest(&change.name).cloned().unwrap_or(first);
+        (row.version, row.revision, row.plan) =
+            (row.version + 1, self.revision(), plan.frozen.hash.clone());
+        (row.policy_version, row.pinned) = (plan.evaluation.policy_version, change.pinned.clone());
+        row.updated = self.signed(self.caller.actor.as_str());
+        match change.after.clone() {
+            Some(after) => {
+                (row.desired, row.drift, row.held_until, row.paused_by_hold) =
+                    (after, None, None, false)
+            }
+            None => {
+                (row.held_until, row.paused_by_hold) =
+                    (Some(self.now.plus(plan.frozen.hold)), was_firing)
+            }
+        }
+        if let Some(mut policy) = item.policy.clone() {
+            (policy.version, policy.effective_at) =
+                (row.version, policy.effective_at.max(self.now));
+            self.audit(0, "policy.put", policy.policy_id.clone());
+            let state = self.control.state.get_or_insert_default();
+            state.policy_version += 1;
+            let versions = state.policies.entry(policy.policy_id.clone()).or_default();
+            versions.retain(|one| one.effective_at <= self.now);
+            versions.push(policy);
+            while versions
+                .get(1)
+                .is_some_and(|next| next.effective_at <= self.now)
+            {
+                versions.remove(0);
+            }
+        }
+        self.control
+            .resources
+            .entry(change.name.clone())
+            .or_default()
+            .push(row);
+    }
+
+    fn forget_resource(&mut self, name: &ResourceName, action: &str) {
+        self.control.resources.remove(name);
+        if name.kind == ResourceKind::Policy {
+            let state = self.control.state.get_or_insert_default();
+            state.policies.remove(&name.name);
+            state.policy_version += 1;
+        }
+        self.audit(0, action, name.to_string());
+    }
+
+    pub(super) fn end_holds(&mut self, command: &EndHolds) -> Outcome {
+        let (before, expect) = (self.control.resources.len(), Expect::Any);
+        for name in &command.names {
+            if self
+                .control
+                .newest(name)
+                .and_then(|row| row.held_until)
+                .is_none_or(|until| until > self.now)
+            {
+                continue;
+            }
+            let stays = match (name.schedule(), QueueId::new(&name.name)) {
+                (Some((tenant, id)), _) => {
+                    self.is_firing(name)
+                        || self
+                            .unguarded(&DeleteSchedule { tenant, id, expect }.into())
+                            .is_err()
+                }
+                (_, Ok(queue)) if name.kind == ResourceKind::Queue => self
+                    .unguarded(&DeleteQueue { queue, expect }.into())
+                    .is_err(),
+                _ => false,
+            };
+            self.forget_resource(
+                name,
+                if stays {
+                    "resource.release"
+                } else {
+                    "resource.delete"
+                },
+            );
+        }
+        Outcome::Processed {
+            done: (before - self.control.resources.len()) as u32,
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Rows of the control plane: a resource and its index entries name each other, and so do a plan and its parts.
+
+use super::{Check, row_name};
+use crate::control::Registry;
+use punctual_base::fault::Fault;
+use punctual_model::control::{ChangePlan, ControlState, PlanPart, ResourceSpec};
+use punctual_store::keys::control as keys;
+use punctual_store::{Family, value};
+
+/// First bytes of their keys.
+pub(super) const TAGS: [u8; 7] = [
+    keys::RESOURCE,
+    keys::MEMBER,
+    keys::VERSION,
+    keys::PLAN,
+    keys::PART,
+    keys::STATE,
+    keys::HOLD,
+];
+
+impl Check<'_> {
+    pub(super) fn control(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
+        let what = match self.is_linked(key, bytes) {
+            Ok(true) => return Ok(()),
+            Ok(false) => "it does not agree with the other rows of its resource or plan".to_owned(),
+            Err(Fault::Corrupt(why)) => why,
+            Err(fault) => return Err(fault),
+        };
+        self.problem(|| row_name(Family::Live, key), what);
+        Ok(())
+    }
+
+    fn is_linked(&mut self, key: &[u8], bytes: &[u8]) -> Result<bool, Fault> {
+        const COUNTED: &str = "managed resources";
+        let registry = Registry(self.view);
+        let entries = |row: &ResourceSpec| {
+            let hold = row.held_until.map(|until| keys::hold(until, &row.name));
+            hold.into_iter()
+                .chain([keys::member(&row.collection, &row.name)])
+        };
+        let is_entry = |from: usize| -> Result<bool, Fault> {
+            let row = registry.resource(&keys::name_in(key, from).unwrap_or_default())?;
+            Ok(row.is_some_and(|row| entries(&row).any(|entry| entry == key)))
+        };
+        let are_there = |wanted: &mut dyn Iterator<Item = Vec<u8>>| -> Result<bool, Fault> {
+            for key in wanted {
+                if registry.0.get(Family::Live, &key)?.is_none() {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        };
+        match key.first().copied().unwrap_or_default() {
+            keys::RESOURCE => {
+                self.count(COUNTED);
+                are_there(&mut entries(&value::decode(bytes)?))
+            }
+            keys::MEMBER => is_entry(key.iter().take_while(|byte| **byte != 0).count() + 1),
+            keys::HOLD => is_entry(keys::HOLD_PREFIX_LEN),
+            keys::VERSION => {
+                let old: ResourceSpec = value::decode(bytes)?;
+                Ok(registry
+                    .resource(&old.name)?
+                    .is_some_and(|row| row.resource_id == old.resource_id))
+            }
+            keys::PLAN => {
+                self.count("plans");
+                let plan: ChangePlan = value::decode(bytes)?;
+                are_there(
+                    &mut (0..plan.parts_stored).map(|number| keys::part(&plan.frozen.hash, number)),
+                )
+            }
+            keys::PART => {
+                value::decode::<PlanPart>(bytes)?;
+                let id = String::from_utf8_lossy(
+                    key.get(1..key.len().saturating_sub(4)).unwrap_or_default(),
+                );
+                Ok(registry
+                    .plan(&id)?
+                    .is_some_and(|plan| key < keys::part(&id, plan.parts_stored).as_slice()))
+            }
+            // The singleton sorts behind the resources.
+            _ => Ok(value::decode::<ControlState>(bytes)?.resource_count
+                == self.report.checked.get(COUNTED).copied().unwrap_or(0)),
+        }
+    }
+}

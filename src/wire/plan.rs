@@ -1,0 +1,208 @@
+//! Manifests, plans and managed resources.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{ChangeAction, Instant, Json, PlanStatus, PolicyFinding, ResourceKind, Span};
+
+/// What one object should be.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Manifest {
+    /// What it describes.
+    #[schema(required)]
+    pub kind: Option<ResourceKind>,
+    /// `tenant/name` for a schedule or a calendar.
+    #[schema(required)]
+    pub name: String,
+    /// The body of the object's `PUT`, or a `PolicySpec`.
+    pub spec: Json,
+    /// Where it runs. This version has only `native`, the default.
+    pub provider: Option<String>,
+    /// A name by which policies select it, such as `prod`.
+    pub class: Option<String>,
+    /// Another name by which policies select it.
+    pub region: Option<String>,
+    /// A prune leaves it as it is.
+    pub protect: Option<bool>,
+    /// A prune stops managing it instead of deleting it.
+    pub orphan: Option<bool>,
+    /// It is changed only if it has this version; 0: only if it is not managed yet.
+    pub expected_version: Option<u64>,
+}
+
+/// Asks what has to change so that a collection is as its manifests say.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CreatePlan {
+    /// Name of the set of manifests. A resource belongs to one collection.
+    #[schema(required)]
+    pub collection: String,
+    /// In any order.
+    pub manifests: Vec<Manifest>,
+    /// Delete the resources of the collection that have no manifest.
+    pub prune: Option<bool>,
+    /// Prune even without manifests, or more than half of the collection.
+    pub allow_mass_prune: Option<bool>,
+    /// How long a deletion is held before it is final; left out: 24 h.
+    pub hold: Option<Span>,
+    /// Take over objects that exist and are not managed.
+    pub adopt: Option<bool>,
+    /// Allow what was rolled back.
+    pub unpin: Option<bool>,
+    /// Where the manifests came from, such as a commit. Not part of the hash.
+    pub source_ref: Option<String>,
+}
+
+/// Asks for a plan that goes back: exactly one of `plan` and `resource`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CreateRollback {
+    /// Id or hash of the plan whose applied changes are undone.
+    pub plan: Option<String>,
+    /// One resource, such as `Schedule/billing/close-day`.
+    pub resource: Option<String>,
+    /// The version of `resource` to go back to; left out: the previous one.
+    pub version: Option<u64>,
+}
+
+/// Body of an approval, a rejection or an apply.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlanDecision {
+    /// The whole hash of the plan that was reviewed.
+    #[schema(required)]
+    pub plan_hash: String,
+    /// Why, for the audit log.
+    pub reason: Option<String>,
+}
+
+/// Who did something.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Attribution {
+    /// Name of their token.
+    pub by: String,
+    /// When.
+    pub at: Instant,
+    /// Why, in their words.
+    pub reason: Option<String>,
+}
+
+/// A frozen list of changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Plan {
+    /// The first 16 digits of its hash.
+    pub plan_id: String,
+    /// SHA-256 of what it does.
+    pub plan_hash: String,
+    /// Whose resources it changes.
+    pub collection: String,
+    /// Where it stands, by its latest evaluation.
+    pub status: PlanStatus,
+    /// That status in a sentence, with what to do.
+    pub detail: String,
+    /// Who planned it first.
+    pub author: Attribution,
+    /// Where the manifests came from.
+    pub source_ref: Option<String>,
+    /// It cannot be applied from then on.
+    pub expires_at: Instant,
+    /// How long its deletions are held.
+    pub hold: Span,
+    /// Changes by action.
+    pub counts: BTreeMap<String, u32>,
+    /// Changes in all.
+    pub change_count: u32,
+    /// Changes that are carried out.
+    pub applied_count: u32,
+    /// Of a plan with more than 1,000 changes. They share its approvals, and are applied in order.
+    pub children: Vec<ChildPlan>,
+    /// Version of the set of policies by which it was evaluated.
+    pub policy_version: u64,
+    /// What policies say of it, the gravest first.
+    pub findings: Vec<PolicyFinding>,
+    /// The latest approval of each approver.
+    pub approvals: Vec<Attribution>,
+    /// Who ended it.
+    pub rejected: Option<Attribution>,
+    /// Only in the answer that creates it: the first page of its changes.
+    pub changes: Vec<PlanChange>,
+    /// Only in that answer: the first 1,000 resources that have no manifest and stay, being protected or not pruned.
+    pub kept: Vec<String>,
+}
+
+/// Up to 1,000 changes of a larger plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ChildPlan {
+    /// SHA-256 of its changes; the parent's hash covers it.
+    pub hash: String,
+    /// Changes in it.
+    pub change_count: u64,
+    /// Those that are carried out.
+    pub applied_count: u64,
+}
+
+/// What a plan does to one resource.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlanChange {
+    /// Kind and name, such as `Schedule/billing/close-day`.
+    pub resource: String,
+    /// What is done.
+    pub action: ChangeAction,
+    /// The version that it was planned from; 0: none.
+    pub base_version: u64,
+    /// What differs.
+    pub fields: Vec<PlanField>,
+}
+
+/// One field that a plan changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlanField {
+    /// Its place in the manifest, such as `spec.rule.cron`.
+    pub path: String,
+    /// Its old value; `null`: the default.
+    pub before: Json,
+    /// Its new value; `null`: the default.
+    pub after: Json,
+    /// Both are left out, because the token does not see payloads.
+    pub hidden: bool,
+}
+
+/// One version of a managed resource.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ResourceSpec {
+    /// Kind and name, such as `Schedule/billing/close-day`.
+    pub resource: String,
+    /// Never used again.
+    pub resource_id: String,
+    /// Its owner; `null` for queues and policies.
+    pub tenant: Option<String>,
+    /// The collection that manages it.
+    pub collection: String,
+    /// Its manifest, without defaults. `spec` is `null` for a schedule if the token does not see payloads.
+    pub desired_state: Manifest,
+    /// Changes by plans, from 1.
+    pub version: u64,
+    /// SHA-256 of `desired_state`.
+    pub spec_hash: String,
+    /// The plan that wrote this version.
+    pub plan_id: String,
+    /// Version of the set of policies that allowed it.
+    pub policy_version: u64,
+    /// Who applied it.
+    pub updated: Attribution,
+    /// It was pruned, and is deleted then.
+    pub held_until: Option<Instant>,
+    /// The first forced edit of this version; `null`: there was none.
+    pub drift: Option<Attribution>,
+    /// Hashes that were rolled back; `deleted` for a deletion.
+    pub pinned: Vec<String>,
+}
