@@ -24,7 +24,8 @@ use super::presence::Presence;
 use super::stream::{Reading, Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 
-/// Longest wait for a connection, within the call's own deadline.
+/// Longest wait for a connection. It may outlast the call that began it: a handshake takes two or three round trips, and a
+/// heartbeat has time for one.
 const CONNECT: Duration = Duration::from_secs(1);
 /// Pauses between calls to a node whose connection closed, in milliseconds. While its process ends, its machine may still take
 /// some.
@@ -49,7 +50,7 @@ struct Shared {
 #[derive(Default)]
 struct Link {
     /// Held while connecting, so that calls wait for one attempt instead of making their own.
-    state: tokio::sync::Mutex<LinkState>,
+    state: Arc<tokio::sync::Mutex<LinkState>>,
     /// The node was reached once. One that never was may be reachable by others, whatever its machine says to this one.
     was_open: AtomicBool,
 }
@@ -177,15 +178,16 @@ impl Shared {
     }
 
     async fn connection(
-        &self,
-        link: &Link,
+        self: &Arc<Self>,
+        link: &Arc<Link>,
         to: u64,
         lane: Lane,
         address: &str,
         until: Instant,
     ) -> Result<Arc<Connection>, PeerError> {
         let busy = |_| PeerError::Unreachable("still connecting".into());
-        let mut state = timeout_at(until, link.state.lock()).await.map_err(busy)?;
+        let locking = Arc::clone(&link.state).lock_owned();
+        let mut state = timeout_at(until, locking).await.map_err(busy)?;
         if let Some(open) = state.connection.as_ref().filter(|c| c.is_usable()) {
             return Ok(Arc::clone(open));
         }
@@ -195,8 +197,26 @@ impl Shared {
                 "the last connection failed a moment ago".into(),
             ));
         }
-        let limit = until.min(Instant::now() + CONNECT);
-        let made = timeout_at(limit, self.open(to, lane, address)).await;
+        let (shared, link, address) = (Arc::clone(self), Arc::clone(link), address.to_owned());
+        let (tell, told) = oneshot::channel();
+        let connecting = async move {
+            let made = shared.connect(&link, &mut state, to, lane, &address).await;
+            let _kept_for_the_next_call = tell.send(made);
+        };
+        let _ends_in_time = self.rt.spawn("peer handshake", Box::pin(connecting));
+        let made = timeout_at(until, told).await.map_err(busy)?;
+        made.unwrap_or_else(|_| Err(PeerError::Unreachable("this node stops".into())))
+    }
+
+    async fn connect(
+        &self,
+        link: &Link,
+        state: &mut LinkState,
+        to: u64,
+        lane: Lane,
+        address: &str,
+    ) -> Result<Arc<Connection>, PeerError> {
+        let made = timeout(CONNECT, self.open(to, lane, address)).await;
         let made = made.unwrap_or_else(|_| Err("no answer to the handshake in time".into()));
         match made {
             Ok(stream) => {

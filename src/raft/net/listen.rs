@@ -168,7 +168,10 @@ async fn let_in(stream: &mut Stream, parts: &ListenParts) -> Option<Hello> {
     let why = match (proven || planted("secret_not_checked"), answer.welcome) {
         (true, Welcome::Ok) => return Some(call.hello),
         (true, refused) => refused.to_listener(),
-        (false, _) => "it has another peer_secret than this node, or only one of the two has any",
+        // A caller with another secret hangs up, as does one that has waited too long.
+        (false, _) => {
+            "the network is slow, or it has another peer_secret than this node, or only one of the two has any"
+        }
     };
     let (from, cluster) = (hello.from, &hello.cluster);
     tracing::warn!(from, cluster, "refused a peer connection: {why}");

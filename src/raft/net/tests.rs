@@ -187,6 +187,32 @@ async fn a_silent_peer_costs_the_deadline_and_the_connection() {
 }
 
 #[tokio::test]
+async fn a_handshake_that_outlasts_one_call_serves_a_later_one() {
+    let mut pair = pair_of("c", 2).await;
+    let far = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = far.local_addr().expect("an address").to_string();
+    let near = std::mem::replace(&mut pair.address.peer, address);
+    let slow_to_connect = async {
+        while let Ok((mut caller, _)) = far.accept().await {
+            tokio::time::sleep(SHORT * 3 / 2).await;
+            let mut callee = tokio::net::TcpStream::connect(&near)
+                .await
+                .expect("it listens");
+            let _ended = tokio::io::copy_bidirectional(&mut caller, &mut callee).await;
+        }
+    };
+    let heartbeats = async {
+        while call(&pair, "x", SHORT).await.is_err() {
+            tokio::time::sleep(SHORT).await;
+        }
+    };
+    tokio::select! {
+        () = slow_to_connect => panic!("the proxy ended"),
+        answered = within(WIDE, heartbeats) => assert!(answered.is_some()),
+    }
+}
+
+#[tokio::test]
 async fn another_cluster_or_node_is_refused_with_the_reason() {
     let other = call(&pair_of("other", 2).await, "x", WIDE).await;
     assert!(matches!(&other, Err(PeerError::Unreachable(why)) if why.contains("cluster_name")));
