@@ -48,7 +48,7 @@ impl Answer {
     deprecated,
     reason = "the same as in the product, so that it is built once"
 )]
-fn install_tls() {
+pub(crate) fn install_tls() {
     let _installed_before = rustls::crypto::ring::default_provider().install_default();
 }
 

@@ -1,0 +1,68 @@
+//! `scripts/chaos`: see `docs/chaos.md`.
+
+#![allow(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "its output is its purpose"
+)]
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use jepsen::chaos::check::Verdict;
+use jepsen::chaos::{network, run, soak};
+
+/// Breaks a Punctual cluster while clients use it, and checks what they saw.
+///
+/// Exit code: 0 valid, 1 invalid, 2 unknown. More in docs/chaos.md.
+#[derive(Debug, Parser)]
+#[command(bin_name = "scripts/chaos", args_conflicts_with_subcommands = true)]
+struct Words {
+    #[command(subcommand)]
+    task: Option<Task>,
+    #[command(flatten)]
+    run: run::Options,
+}
+
+#[derive(Debug, Subcommand)]
+enum Task {
+    /// Check the history of an earlier run again, and write its report anew
+    Check { dir: PathBuf },
+    /// Six runs of 60 s side by side, as in scripts/test
+    Ci,
+    /// Many runs, recorded in a ledger
+    Soak(soak::Soak),
+    /// Print the totals of a ledger
+    Ledger {
+        #[arg(default_value = "jepsen/ledger.jsonl")]
+        file: PathBuf,
+    },
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    let Words { task, run } = Words::parse();
+    let judged = match task {
+        Some(Task::Check { dir }) => run::judge(&dir),
+        Some(Task::Ci) => soak::ci().await,
+        Some(Task::Soak(options)) => soak::soak(&options).await,
+        Some(Task::Ledger { file }) => soak::ledger(&file),
+        None => {
+            // A user's command expects the machine's network.
+            if run.servers.is_empty() && run.heal.is_none() && !run.proxy && !run.isolated {
+                network::isolate();
+            }
+            run::run(run).await
+        }
+    };
+    match &judged {
+        Ok((_, text)) => println!("{text}"),
+        Err(error) => eprintln!("chaos: {error}"),
+    }
+    ExitCode::from(match judged {
+        Ok((Verdict::Valid, _)) => 0,
+        Ok((Verdict::Invalid, _)) => 1,
+        _ => 2,
+    })
+}

@@ -1,0 +1,106 @@
+//! Limits and fairness, counted again from the attempts that the cluster recorded.
+
+use serde_json::Value;
+
+use super::{Facts, Highest, Row};
+use crate::chaos::Fields;
+
+/// How much lateness a rate may make up for.
+const RATE_SLACK_MS: i64 = 100;
+/// Grants that may pass waiting work of a tenant that has no lease: some are under way when it comes. A flood is 20 or more.
+const PASSED_MAX: usize = 8;
+
+/// Never more than `limit` of these spans at once.
+fn sweep<'a>(
+    row: &mut Row,
+    what: &str,
+    limit: i64,
+    (from, to): (&str, &str),
+    spans: impl Iterator<Item = &'a Value>,
+) {
+    let edges = |span: &Value| {
+        [
+            (span.int(from), 1),
+            (span[to].as_i64().unwrap_or(i64::MAX), -1),
+        ]
+    };
+    let mut edges: Vec<_> = spans.flat_map(edges).collect();
+    edges.sort_unstable();
+    let (mut count, mut most) = (0, 0);
+    for (at, change) in edges {
+        count += change;
+        most = most.max(count);
+        row.that(count <= limit, || {
+            format!("{count} {what} at {at}; the limit is {limit}")
+        });
+    }
+    row.figures.push(format!("up to {most} of {limit} {what}"));
+}
+
+pub(super) fn concurrency(facts: &Facts, row: &mut Row) {
+    for limits in facts.ok("limits") {
+        for scope in ["queue", "key"] {
+            let counted = facts
+                .attempts()
+                .filter(|(e, _)| scope == "queue" || e["concurrency_key"].is_string());
+            sweep(
+                row,
+                &format!("leases of the {scope}"),
+                limits.value.int(scope),
+                ("leased_at", "ended_at"),
+                counted.map(|(_, a)| a),
+            );
+        }
+    }
+}
+
+pub(super) fn quotas(facts: &Facts, row: &mut Row) {
+    for limits in facts.ok("limits") {
+        sweep(
+            row,
+            "open executions",
+            limits.value.int("open"),
+            ("created_at", "finished_at"),
+            facts.executions.values().copied(),
+        );
+        let mut grants: Vec<_> = facts.attempts().map(|(_, a)| a.int("leased_at")).collect();
+        grants.sort_unstable();
+        let mut allowed = 0;
+        for at in grants {
+            row.that(at + RATE_SLACK_MS >= allowed, || {
+                format!("a grant at {at}; the rate allows it at {allowed}")
+            });
+            allowed = allowed.max(at) + limits.value.int("grant_every_ms");
+        }
+    }
+}
+
+/// Counts grants, not time, so a slow machine changes nothing.
+pub(super) fn fairness(facts: &Facts, row: &mut Row) {
+    let is_loud = |execution: &Value| execution["payload"] == "noise";
+    let (loud, quiet): (Vec<_>, Vec<_>) = facts.attempts().partition(|(e, _)| is_loud(e));
+    if loud.is_empty() {
+        return;
+    }
+    let served_until = Highest::of(
+        quiet
+            .iter()
+            .map(|(_, a)| (a.int("leased_at"), a.int("ended_at"))),
+    );
+    let mut passing: Vec<_> = loud.iter().map(|(_, a)| a.int("leased_at")).collect();
+    passing.sort_unstable();
+    let mut most = 0;
+    for execution in facts.executions.values().filter(|e| !is_loud(e)) {
+        let granted = execution["attempts"][0].int("leased_at");
+        let since = execution
+            .int("created_at")
+            .max(served_until.before(granted));
+        let passed = passing
+            .partition_point(|at| *at < granted)
+            .saturating_sub(passing.partition_point(|at| *at <= since));
+        most = most.max(passed);
+        row.of_record(passed <= PASSED_MAX, execution, "waited behind the flood");
+    }
+    row.figures
+        .push(format!("passed by at most {most} grants in a row"));
+}

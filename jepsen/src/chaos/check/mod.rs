@@ -1,0 +1,444 @@
+//! Judges a history. Pure.
+//!
+//! Evidence is what clients were told, what every node holds in the end, and the files of workers and the fenced resource.
+//! Callers: `run::judge`.
+//! Invariants:
+//! 1. A call with an unknown outcome may have had its effect at any time after it began, or never.
+//! 2. A check sorts, joins or sweeps: n log n. Only the search of K1 can take longer, and it has a budget.
+//! 3. Each check has three doctored histories in `cases.txt` that it must refuse.
+
+mod admission;
+mod durability;
+mod leases;
+mod lifecycle;
+mod occurrences;
+mod register;
+#[cfg(test)]
+mod tests;
+mod whole;
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+pub(super) use self::occurrences::targets;
+use super::Fields;
+use super::history::{Call, MS};
+
+pub(super) const BACKOFF_MS: i64 = 200;
+pub(super) const BACKOFF_MAX_MS: i64 = 800;
+pub(super) const MISFIRE_THRESHOLD_MS: i64 = 3000;
+
+/// The worst is last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    #[default]
+    Valid,
+    Unknown,
+    Invalid,
+}
+
+impl Verdict {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Valid => "valid",
+            Self::Unknown => "unknown",
+            Self::Invalid => "invalid",
+        }
+    }
+}
+
+type Check = (&'static str, &'static str, fn(&Facts, &mut Row));
+
+const OF_EACH_WORKLOAD: &[Check] = &[
+    ("D1", "Nothing acknowledged is lost", durability::kept),
+    (
+        "D2",
+        "Nothing appears that nobody asked for",
+        durability::no_phantoms,
+    ),
+    ("D3", "All nodes list the same", durability::agreement),
+    (
+        "D4",
+        "The audit log is complete and in order",
+        durability::audit,
+    ),
+    (
+        "P1",
+        "One idempotency key makes one execution",
+        durability::one_per_key,
+    ),
+    (
+        "P2",
+        "A repeated command has one effect",
+        durability::one_effect,
+    ),
+    ("K1", "Schedules are linearizable", register::linearizable),
+    (
+        "K2",
+        "Generations follow real time and min_index",
+        register::generations,
+    ),
+    (
+        "K3",
+        "Cursors resume without gap or repeat",
+        durability::cursors,
+    ),
+    (
+        "K4",
+        "The change feed tells each event once",
+        durability::feed,
+    ),
+    (
+        "M1",
+        "A plan changes each schedule exactly once",
+        durability::plans,
+    ),
+    (
+        "O1",
+        "Each due time has exactly one record",
+        occurrences::one_record,
+    ),
+    (
+        "O2",
+        "Each due time ran, or a policy says why not",
+        occurrences::ran,
+    ),
+    (
+        "O3",
+        "No due time has two executions",
+        occurrences::one_execution,
+    ),
+    (
+        "O4",
+        "No execution is completed twice",
+        leases::one_completion,
+    ),
+    (
+        "O5",
+        "Runs match targets without their ids",
+        occurrences::blind,
+    ),
+    (
+        "O6",
+        "Missed times follow the misfire policy",
+        occurrences::misfire,
+    ),
+    ("O7", "A paused schedule does not fire", occurrences::paused),
+    (
+        "L1",
+        "An execution has one lease at a time",
+        leases::exclusive,
+    ),
+    ("L2", "Fencing tokens only grow", leases::growing),
+    ("L3", "A stale token is refused", leases::stale),
+    ("L4", "No lease expires early", leases::lasting),
+    (
+        "L5",
+        "The fenced resource agrees with the cluster",
+        leases::fenced,
+    ),
+    ("C1", "Concurrency limits hold", admission::concurrency),
+    ("C2", "Quotas and rates hold", admission::quotas),
+    (
+        "F2",
+        "A flood does not starve another tenant",
+        admission::fairness,
+    ),
+    ("S1", "Final states are final", lifecycle::finality),
+    (
+        "S2",
+        "Nothing is granted after a cancel",
+        lifecycle::cancelled,
+    ),
+    (
+        "S3",
+        "Retries keep their number and backoff",
+        lifecycle::retries,
+    ),
+    (
+        "S4",
+        "Dead letters are exactly the exhausted",
+        lifecycle::dead_letters,
+    ),
+    (
+        "S5",
+        "Nothing runs before what it depends on",
+        lifecycle::dependencies,
+    ),
+    (
+        "T1",
+        "The cluster's time never goes back",
+        leases::monotonic,
+    ),
+    ("T2", "Nothing starts early", occurrences::never_early),
+    (
+        "U1",
+        "New fields wait for the last node's upgrade",
+        whole::upgrade,
+    ),
+];
+
+const OF_THE_RUN: &[Check] = &[
+    (
+        "N1",
+        "No crash, no 500, and equal rows on all disks",
+        whole::sound,
+    ),
+    ("F1", "The cluster recovers and drains", whole::recovery),
+    ("F3", "Availability between faults", whole::availability),
+    ("T3", "Lateness between faults", whole::lateness),
+    (
+        "V1",
+        "The run tested something, and cleaned up",
+        whole::meaningful,
+    ),
+];
+
+/// What one check found.
+#[derive(Debug, Default)]
+pub(super) struct Row {
+    pub(super) id: &'static str,
+    pub(super) claim: &'static str,
+    pub(super) verdict: Verdict,
+    /// With none, the row is only a measurement.
+    pub(super) cases: usize,
+    pub(super) problems: Vec<String>,
+    pub(super) figures: Vec<String>,
+}
+
+impl Row {
+    fn weigh(&mut self, holds: bool, otherwise: Verdict, evidence: impl FnOnce() -> String) {
+        self.cases += 1;
+        if !holds {
+            self.verdict = self.verdict.max(otherwise);
+            self.problems.push(evidence());
+        }
+    }
+
+    fn that(&mut self, holds: bool, evidence: impl FnOnce() -> String) {
+        self.weigh(holds, Verdict::Invalid, evidence);
+    }
+
+    fn of_call(&mut self, holds: bool, call: &Call, wrong: &str) {
+        self.that(holds, || {
+            let Call {
+                index,
+                workload,
+                f,
+                value,
+                ..
+            } = call;
+            format!(
+                "{wrong}: index {index} at {} ms, {workload} {f} {value}",
+                call.start / MS
+            )
+        });
+    }
+
+    fn of_record(&mut self, holds: bool, record: &Value, wrong: &str) {
+        self.that(holds, || format!("{wrong}: {record}"));
+    }
+}
+
+pub(super) fn is_final(execution: &Value) -> bool {
+    matches!(
+        execution.text("state"),
+        "succeeded" | "cancelled" | "dead_lettered" | "expired"
+    )
+}
+
+fn id(of: &Value) -> &str {
+    of.text("execution_id")
+}
+
+fn token(of: &Value) -> i64 {
+    of.int("fencing_token")
+}
+
+pub(super) fn grouped<K: Ord, T>(
+    items: impl IntoIterator<Item = T>,
+    key: impl Fn(&T) -> K,
+) -> BTreeMap<K, Vec<T>> {
+    let mut groups: BTreeMap<K, Vec<T>> = BTreeMap::new();
+    for item in items {
+        groups.entry(key(&item)).or_default().push(item);
+    }
+    groups
+}
+
+/// The highest of some values before any moment.
+struct Highest(Vec<(i64, i64)>);
+
+impl Highest {
+    fn of(moments_and_values: impl Iterator<Item = (i64, i64)>) -> Self {
+        let mut steps: Vec<_> = moments_and_values.collect();
+        steps.sort_unstable();
+        let mut highest = 0;
+        for (_, value) in &mut steps {
+            highest = highest.max(*value);
+            *value = highest;
+        }
+        Self(steps)
+    }
+
+    fn before(&self, moment: i64) -> i64 {
+        let count = self.0.partition_point(|step| step.0 < moment);
+        self.0[..count].last().map_or(0, |step| step.1)
+    }
+}
+
+/// The calls of one workload, or of all, with those of the harness.
+pub(super) struct Facts<'a> {
+    pub(super) calls: Vec<&'a Call>,
+    pub(super) setting: &'a Value,
+    /// What the first node held in the end; null if the run did not get that far.
+    held: &'a Value,
+    executions: BTreeMap<&'a str, &'a Value>,
+    /// What the cluster's time had at least reached.
+    log_time: Highest,
+    leaps: Highest,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn of(calls: &'a [Call], workload: Option<&str>) -> Self {
+        let belongs =
+            |call: &&Call| call.workload.is_empty() || workload.is_none_or(|w| w == call.workload);
+        let calls: Vec<_> = calls.iter().filter(belongs).collect();
+        let noted = |f: &'static str| calls.iter().copied().filter(move |call| call.did(f));
+        let first = |f| noted(f).next().map_or(&Value::Null, |call| &call.value);
+        let leaps = noted("downtime").scan(0, |sum, call| {
+            *sum += call.value.int("leap_ms");
+            Some((call.end, *sum))
+        });
+        Self {
+            setting: first("setting"),
+            held: first("final"),
+            executions: first("final")
+                .list("executions")
+                .iter()
+                .map(|e| (id(e), e))
+                .collect(),
+            log_time: Highest::of(noted("view").map(|call| (call.end, call.value.int("log_time")))),
+            leaps: Highest::of(leaps),
+            calls,
+        }
+    }
+
+    pub(super) fn ok(&self, f: &str) -> impl Iterator<Item = &'a Call> {
+        self.calls
+            .iter()
+            .copied()
+            .filter(move |call| call.did(f) && call.process != "nemesis")
+    }
+
+    pub(super) fn of_clients(&self) -> impl Iterator<Item = &'a Call> {
+        self.calls
+            .iter()
+            .copied()
+            .filter(|call| call.process.is_number())
+    }
+
+    pub(super) fn faults(&self) -> impl Iterator<Item = &'a Call> {
+        self.calls
+            .iter()
+            .copied()
+            .filter(|call| call.process == "nemesis")
+    }
+
+    /// How many terms were seen to have a leader, after the first.
+    pub(super) fn elections(&self) -> usize {
+        let leading = self
+            .ok("view")
+            .filter(|view| view.value["in_office"] == true);
+        grouped(leading, |view| view.value.int("term"))
+            .len()
+            .saturating_sub(1)
+    }
+
+    /// What a right clock showed at this time of the history.
+    pub(super) fn wall_ms(&self, time: i64) -> i64 {
+        self.setting.int("epoch_ms") + time / MS + self.leaps.before(time)
+    }
+
+    /// The final record of the execution that `named` names, or null.
+    fn execution(&self, named: &Value) -> &'a Value {
+        self.executions
+            .get(id(named))
+            .copied()
+            .unwrap_or(&Value::Null)
+    }
+
+    fn attempt(&self, lease: &Value) -> &'a Value {
+        let mut attempts = self.execution(lease).list("attempts").iter();
+        attempts
+            .find(|a| token(a) == token(lease))
+            .unwrap_or(&Value::Null)
+    }
+
+    /// Whether a run completed its execution. A report that is repeated after a leap of days is no longer recognised, so there the
+    /// cluster's record decides.
+    pub(super) fn counts(&self, run: &Value) -> bool {
+        let has_leapt = self.leaps.before(i64::MAX) > self.leaps.before(run.int("start"));
+        run["accepted"] == true || (has_leapt && self.attempt(run)["outcome"] == "succeeded")
+    }
+
+    /// Each with its execution.
+    fn attempts(&self) -> impl Iterator<Item = (&'a Value, &'a Value)> {
+        self.executions
+            .values()
+            .flat_map(|e| e.list("attempts").iter().map(|a| (*e, a)))
+    }
+
+    /// Each lease that a worker got, with its claim.
+    fn grants(&self) -> impl Iterator<Item = (&'a Call, &'a Value)> {
+        self.ok("claim")
+            .flat_map(|claim| claim.answer.list("leases").iter().map(move |l| (claim, l)))
+    }
+
+    /// Reports and renewals that the cluster accepted.
+    fn accepted(&self) -> impl Iterator<Item = &'a Call> {
+        self.calls
+            .iter()
+            .copied()
+            .filter(|call| call.result()["status"] == "ok")
+    }
+}
+
+/// The rows of the checks that had something to look at.
+pub(super) fn all(calls: &[Call]) -> Vec<Row> {
+    let whole = [Facts::of(calls, None)];
+    let workloads = whole[0].setting.text("workloads").split(',');
+    let each: Vec<_> = workloads.map(|name| Facts::of(calls, Some(name))).collect();
+    let mut rows = Vec::new();
+    for (checks, parts) in [(OF_EACH_WORKLOAD, &each[..]), (OF_THE_RUN, &whole[..])] {
+        for (id, claim, check) in checks {
+            let mut row = Row {
+                id,
+                claim,
+                ..Row::default()
+            };
+            // Without a final read these would find everything lost. F1 or V1 says why there is none.
+            let compares = matches!(
+                *id,
+                "D1" | "D2" | "D4" | "K3" | "K4" | "M1" | "O1" | "O5" | "S1" | "S2" | "S4" | "S5"
+            );
+            for facts in parts
+                .iter()
+                .filter(|facts| !(compares && facts.held.is_null()))
+            {
+                check(facts, &mut row);
+            }
+            rows.push(row);
+        }
+    }
+    rows.retain(|row| row.cases > 0 || !row.figures.is_empty());
+    rows
+}
+
+pub(super) fn verdict(rows: &[Row]) -> Verdict {
+    rows.iter()
+        .map(|row| row.verdict)
+        .max()
+        .unwrap_or(Verdict::Unknown)
+}

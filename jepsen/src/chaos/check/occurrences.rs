@@ -1,0 +1,289 @@
+//! Due times and what became of them.
+//!
+//! The oracle shares no code with the product: the workloads' schedules are due at the multiples of their periods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{Facts, MISFIRE_THRESHOLD_MS, Row, grouped, id};
+use crate::chaos::Fields;
+
+fn nominal(of: &Value) -> i64 {
+    of.int("nominal_at")
+}
+
+/// The last time that a record stands for.
+fn last(record: &Value) -> i64 {
+    nominal(record).max(record.int("to"))
+}
+
+/// Each schedule with its records, oldest first.
+fn ledgers<'a>(facts: &Facts<'a>) -> impl Iterator<Item = (&'a Value, Vec<&'a Value>)> {
+    facts.ok("schedule").map(|call| {
+        let mut records: Vec<_> = facts.held["occurrences"]
+            .list(call.value.text("id"))
+            .iter()
+            .collect();
+        records.sort_by_key(|record| nominal(record));
+        (&call.value, records)
+    })
+}
+
+/// The first time after its creation, or one that passed while it was being created.
+fn first_time(schedule: &Value, records: &[&Value]) -> i64 {
+    let period = schedule.int("period");
+    let owed = schedule.int("since") + period;
+    records
+        .first()
+        .map_or(owed, |first| nominal(first).min(owed))
+        / period
+        * period
+}
+
+pub(super) fn one_record(facts: &Facts, row: &mut Row) {
+    for (schedule, records) in ledgers(facts) {
+        let (name, period, mut next) = (
+            schedule.text("id"),
+            schedule.int("period"),
+            first_time(schedule, &records),
+        );
+        for record in records {
+            row.that(nominal(record) == next, || {
+                format!("{name}: {next} is next, and the record is {record}")
+            });
+            let count = (last(record) - nominal(record)) / period + 1;
+            let is_counted = record.int("count") == count
+                || (record["at_least"] == true && record.int("count") <= count);
+            row.of_record(is_counted, record, "miscounted");
+            next = last(record) + period;
+        }
+        row.that(next > facts.held.int("horizon"), || {
+            format!("{name}: no record from {next} on")
+        });
+    }
+}
+
+/// From a pause to the resume that ended it, if any; oldest first.
+fn pauses<'a>(facts: &Facts<'a>, schedule: &Value) -> Vec<(i64, Option<&'a Value>)> {
+    let mut spans: Vec<(i64, Option<&Value>)> = Vec::new();
+    for record in facts
+        .held
+        .list("audit")
+        .iter()
+        .rev()
+        .filter(|r| r["id"] == schedule["id"])
+    {
+        match (record.text("action"), spans.last_mut()) {
+            ("schedule.resume", Some((_, end @ None))) => *end = Some(record),
+            ("schedule.pause", None | Some((_, Some(_)))) => spans.push((record.int("at"), None)),
+            _ => {}
+        }
+    }
+    spans
+}
+
+fn resumed_at(resume: Option<&Value>) -> i64 {
+    resume.map_or(i64::MAX, |record| record.int("at"))
+}
+
+pub(super) fn ran(facts: &Facts, row: &mut Row) {
+    for (schedule, records) in ledgers(facts) {
+        let resumes = pauses(facts, schedule)
+            .into_iter()
+            .filter_map(|(_, resume)| resume);
+        let last_resume = resumes.map(|resume| resume.int("at")).max();
+        for record in records
+            .iter()
+            .filter(|record| nominal(record) <= facts.held.int("horizon"))
+        {
+            let execution = facts.execution(record);
+            let is_explained = match record.text("reason") {
+                "misfire" => !schedule["keeps"].is_null(),
+                "paused" => Some(last(record)) <= last_resume,
+                _ => execution["state"] == "succeeded" && nominal(execution) == nominal(record),
+            };
+            row.of_record(is_explained, record, "did not run");
+        }
+    }
+}
+
+pub(super) fn one_execution(facts: &Facts, row: &mut Row) {
+    let seen = facts
+        .ok("run")
+        .map(|run| &run.value)
+        .chain(facts.grants().map(|(_, lease)| lease));
+    let all = seen
+        .chain(facts.executions.values().copied())
+        .filter(|one| one["schedule_id"].is_string());
+    for same in grouped(all, |one| (one.text("schedule_id"), nominal(one))).values() {
+        row.of_record(
+            same.iter().all(|one| id(one) == id(same[0])),
+            same[0],
+            "its time has another execution",
+        );
+    }
+}
+
+/// Each schedule with its due times that no record excuses.
+pub(in crate::chaos) fn targets<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Vec<i64>)> {
+    let of_one = |(schedule, records): (&'a Value, Vec<&Value>)| {
+        let skipped = records.iter().filter(|record| id(record).is_empty());
+        let skipped: BTreeMap<_, _> = skipped
+            .map(|record| (nominal(record), last(record)))
+            .collect();
+        let end = records
+            .last()
+            .map_or(0, |record| last(record))
+            .max(facts.held.int("horizon"));
+        let (mut times, mut at) = (Vec::new(), first_time(schedule, &records));
+        while at <= end {
+            match skipped.get(&at) {
+                Some(to) => at = *to,
+                None => times.push(at),
+            }
+            at += schedule.int("period");
+        }
+        (schedule.text("id"), times)
+    };
+    ledgers(facts).map(of_one).collect()
+}
+
+/// A window opens at its target and stays open, since faults may delay a run for long. So the earliest free run is the best match.
+pub(super) fn blind(facts: &Facts, row: &mut Row) {
+    let (mut count, mut repeats) = (0, 0);
+    for (schedule, targets) in targets(facts) {
+        let runs = facts
+            .ok("run")
+            .filter(|run| run.value["schedule_id"] == schedule);
+        let (mut runs, others): (Vec<_>, Vec<_>) = runs.partition(|run| facts.counts(&run.value));
+        runs.sort_by_key(|run| run.value.int("start"));
+        (count, repeats) = (count + targets.len(), repeats + others.len());
+        let mut open = targets.into_iter().peekable();
+        for run in runs {
+            let began = facts.wall_ms(run.value.int("start")) + facts.setting.int("skew_ms");
+            row.of_call(
+                open.next_if(|target| *target <= began).is_some(),
+                run,
+                "a surplus run",
+            );
+        }
+        for target in open {
+            row.that(false, || format!("{schedule}: no run is left for {target}"));
+        }
+    }
+    if let Some(call) = facts.ok("schedule").next() {
+        row.figures.push(format!(
+            "{}: {count} targets, {repeats} surplus attempts that did not count",
+            call.workload
+        ));
+    }
+}
+
+pub(super) fn misfire(facts: &Facts, row: &mut Row) {
+    for (schedule, records) in ledgers(facts).filter(|(schedule, _)| !schedule["keeps"].is_null()) {
+        let (name, period, keeps) = (
+            schedule.text("id"),
+            schedule.int("period"),
+            schedule.int("keeps"),
+        );
+        let (mut owed, mut skipped) = (BTreeSet::new(), 0);
+        for gap in records
+            .iter()
+            .filter(|record| record["reason"] == "misfire")
+        {
+            let length = last(gap) - nominal(gap) + (keeps + 1) * period;
+            row.of_record(
+                length > MISFIRE_THRESHOLD_MS,
+                gap,
+                "skipped within the threshold",
+            );
+            owed.extend((1..=keeps).map(|n| last(gap) + n * period));
+            skipped += (last(gap) - nominal(gap)) / period + 1;
+        }
+        let times = |cause: &str| -> BTreeSet<i64> {
+            records
+                .iter()
+                .filter(|r| r["cause"] == cause)
+                .map(|r| nominal(r))
+                .collect()
+        };
+        let (made_up, on_time) = (times("catch_up"), times("due"));
+        row.that(made_up == owed, || {
+            format!("{name}: made up {made_up:?} instead of {owed:?}")
+        });
+        for downtime in facts.ok("downtime") {
+            let skew = facts.setting.int("skew_ms");
+            let (down, up) = (
+                facts.wall_ms(downtime.value.int("since")) + skew,
+                facts.wall_ms(downtime.end) - skew,
+            );
+            if up - down - period > MISFIRE_THRESHOLD_MS {
+                let ran = on_time
+                    .range(down..up)
+                    .chain(made_up.range(down..up - keeps * period))
+                    .next();
+                row.that(ran.is_none(), || {
+                    format!("{name}: {ran:?} ran, though all nodes were down until {up}")
+                });
+            }
+        }
+        row.figures.push(format!(
+            "{name}: {skipped} skipped, {} made up",
+            made_up.len()
+        ));
+    }
+}
+
+pub(super) fn paused(facts: &Facts, row: &mut Row) {
+    let resumes = grouped(
+        facts.calls.iter().filter(|call| call.f == "resume"),
+        |call| call.value.text("reason"),
+    );
+    for schedule in facts.ok("schedule").map(|call| &call.value) {
+        let pauses = pauses(facts, schedule);
+        let before = |at: i64| pauses[..pauses.partition_point(|(since, _)| *since < at)].last();
+        for execution in facts
+            .executions
+            .values()
+            .filter(|e| e["schedule_id"] == schedule["id"])
+        {
+            if let Some((_, resume)) = before(execution.int("created_at")) {
+                row.of_record(
+                    execution.int("created_at") >= resumed_at(*resume),
+                    execution,
+                    "created in a pause",
+                );
+            }
+            // A time that passes while the resume is under way may run.
+            let asked = before(nominal(execution))
+                .and_then(|(_, resume)| resumes.get((*resume)?.text("reason")));
+            if let Some(asked) = asked {
+                row.of_record(
+                    nominal(execution) >= facts.log_time.before(asked[0].start),
+                    execution,
+                    "its time was in a pause",
+                );
+            }
+        }
+    }
+}
+
+pub(super) fn never_early(facts: &Facts, row: &mut Row) {
+    for (execution, attempt) in facts.attempts() {
+        let due = execution.int("due_at").max(nominal(execution));
+        row.of_record(
+            attempt.int("leased_at") >= due,
+            execution,
+            "early by the cluster's time",
+        );
+    }
+    for (claim, lease) in facts.grants() {
+        let latest = facts.wall_ms(claim.end) + facts.setting.int("skew_ms");
+        row.of_call(
+            lease.int("due_at") <= latest,
+            claim,
+            "early by the harness's clock",
+        );
+    }
+}

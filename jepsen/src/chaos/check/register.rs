@@ -1,0 +1,152 @@
+//! Schedules as registers, judged twice: by the generations that the cluster names, and by values alone.
+//!
+//! The second is the search of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993) with Lowe's memory of visited states.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Facts, Highest, Row, Verdict, grouped};
+use crate::chaos::Fields;
+use crate::chaos::history::{Call, Outcome};
+
+/// States that the search may visit for one register.
+const BUDGET: usize = 200_000;
+
+/// Values are unique and above 0, which stands for none.
+struct Step {
+    start: i64,
+    end: i64,
+    finds: Option<i64>,
+    leaves: Option<i64>,
+}
+
+fn registers<'a>(facts: &Facts<'a>) -> BTreeMap<i64, Vec<&'a Call>> {
+    let counts = |call: &&Call| match call.f.as_str() {
+        "read" => call.is_ok(),
+        "write" | "cas" => call.outcome != Outcome::Fail,
+        _ => false,
+    };
+    grouped(facts.calls.iter().copied().filter(counts), |call| {
+        call.value.int("key")
+    })
+}
+
+fn steps(calls: &[&Call]) -> Vec<Step> {
+    let step = |call: &&Call| Step {
+        start: call.start,
+        end: if call.is_ok() { call.end } else { i64::MAX },
+        finds: if call.f == "read" {
+            Some(call.answer.int("payload"))
+        } else {
+            call.value["old"].as_i64()
+        },
+        leaves: call.value["new"].as_i64(),
+    };
+    let mut steps: Vec<_> = calls.iter().map(step).collect();
+    // An unknown write that nobody saw explains nothing, and each would double the search.
+    let seen: BTreeSet<_> = steps.iter().map(|step| step.finds).collect();
+    steps.retain(|step| step.end < i64::MAX || seen.contains(&step.leaves));
+    steps
+}
+
+/// With the end of the first call that no order reaches.
+fn search(steps: &[Step], budget: usize) -> (Verdict, i64) {
+    let mut stack = vec![(vec![false; steps.len()], 0)];
+    let (mut visited, mut furthest) = (BTreeSet::new(), 0);
+    while let Some((done, value)) = stack.pop() {
+        let open = || steps.iter().enumerate().filter(|(i, _)| !done[*i]);
+        let first_end = open().map(|(_, step)| step.end).min().unwrap_or(i64::MAX);
+        furthest = furthest.max(first_end);
+        if first_end == i64::MAX {
+            return (Verdict::Valid, furthest);
+        } else if visited.len() > budget {
+            return (Verdict::Unknown, furthest);
+        }
+        for (i, step) in
+            open().filter(|(_, s)| s.start <= first_end && s.finds.is_none_or(|v| v == value))
+        {
+            let mut next = (done.clone(), step.leaves.unwrap_or(value));
+            next.0[i] = true;
+            if visited.insert(next.clone()) {
+                stack.push(next);
+            }
+        }
+    }
+    (Verdict::Invalid, furthest)
+}
+
+pub(super) fn linearizable(facts: &Facts, row: &mut Row) {
+    for (key, calls) in registers(facts) {
+        let (verdict, stuck) = search(&steps(&calls), BUDGET);
+        row.cases += calls.len() - 1;
+        row.weigh(verdict == Verdict::Valid, verdict, || {
+            let index = calls
+                .iter()
+                .find(|call| call.end == stuck)
+                .map_or(0, |call| call.index);
+            format!("register {key}: no order was found that explains the call with index {index}")
+        });
+    }
+}
+
+pub(super) fn generations(facts: &Facts, row: &mut Row) {
+    let generation = |call: &Call| call.answer.int("generation");
+    for mut calls in registers(facts).into_values() {
+        calls.retain(|call| call.is_ok());
+        let known = Highest::of(calls.iter().map(|call| (call.end, generation(call))));
+        let mut values = BTreeMap::new();
+        for call in calls {
+            let least = known.before(call.start) + i64::from(call.f != "read");
+            row.of_call(
+                generation(call) >= least,
+                call,
+                "is behind a call that had ended",
+            );
+            let value = call.value["new"]
+                .as_i64()
+                .unwrap_or(call.answer.int("payload"));
+            row.of_call(
+                *values.entry(generation(call)).or_insert(value) == value,
+                call,
+                "its generation has two values",
+            );
+            if call.f == "cas" {
+                row.of_call(
+                    generation(call) == call.value.int("generation") + 1,
+                    call,
+                    "overwrote what it had not read",
+                );
+            }
+        }
+    }
+    for read in facts.ok("stale-read") {
+        row.of_call(
+            generation(read) >= read.value.int("generation"),
+            read,
+            "is older than its min_index",
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_that_runs_out_of_budget_says_unknown() {
+        let write = |value| Step {
+            start: 0,
+            end: 1,
+            finds: None,
+            leaves: Some(value),
+        };
+        let mut steps: Vec<_> = (1..=8).map(write).collect();
+        steps.push(Step {
+            start: 2,
+            end: 3,
+            finds: Some(99),
+            leaves: None,
+        });
+        assert_eq!(search(&steps, 100).0, Verdict::Unknown);
+        assert_eq!(search(&steps, BUDGET), (Verdict::Invalid, 3));
+    }
+}

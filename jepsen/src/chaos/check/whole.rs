@@ -1,0 +1,229 @@
+//! The run as a whole: its nodes, its recovery, its speed, and whether it proves anything.
+
+use super::{Facts, Highest, Row, Verdict, grouped};
+use crate::chaos::history::{Call, MS, Outcome};
+use crate::chaos::nemesis::name;
+use crate::chaos::workloads::Workload;
+use crate::chaos::{Fields, PATIENCE, quantile, signed};
+
+/// The promised time for a failover: so long after a fault nothing is measured.
+const GRACE: i64 = 3000 * MS;
+/// The bounds of `--timing`.
+const RECOVERY_MS: i64 = 10_000;
+const LATE_P99_MS: i64 = 250;
+const LATE_MAX_MS: i64 = 1000;
+
+pub(super) fn upgrade(facts: &Facts, row: &mut Row) {
+    let upgraded: Vec<_> = facts.ok("upgraded").map(|note| note.end).collect();
+    let first_use = facts
+        .ok("use-new")
+        .map(|call| call.end)
+        .min()
+        .unwrap_or(i64::MAX);
+    for call in facts.calls.iter().filter(|call| call.f == "use-new") {
+        if call.is_ok() {
+            let count = upgraded.iter().filter(|at| **at < call.end).count();
+            row.of_call(
+                signed(count) == facts.setting.int("nodes"),
+                call,
+                "accepted beside an old node",
+            );
+        } else if call.error.ends_with("upgrade_unfinished") {
+            row.of_call(
+                call.start < first_use,
+                call,
+                "refused after it had been accepted",
+            );
+        }
+    }
+}
+
+/// Whether a span of time is clear of these faults and the grace after each.
+fn clear_of<'a>(faults: impl Iterator<Item = &'a Call>) -> impl Fn(i64, i64) -> bool {
+    let tried = faults.filter(|fault| fault.outcome != Outcome::Fail);
+    let until = Highest::of(tried.map(|fault| (fault.start, fault.end + GRACE)));
+    move |from, to| until.before(to) <= from
+}
+
+pub(super) fn sound(facts: &Facts, row: &mut Row) {
+    for exit in facts.ok("exit") {
+        // A node with a broken disk is to stop in good order: not by a signal, not by a panic.
+        let is_orderly = exit.value["code"].as_i64().is_some_and(|code| code != 101);
+        row.of_call(
+            is_orderly && exit.value["excused"] == true,
+            exit,
+            "a node stopped",
+        );
+    }
+    for verify in facts.ok("verify") {
+        row.of_call(
+            verify.value["problem"].is_null(),
+            verify,
+            "store verify objects",
+        );
+    }
+    let breaks_disks = |fault: &&Call| {
+        matches!(
+            fault.f.as_str(),
+            "disk-full" | "disk-fail" | "disk-corrupt" | "descriptors" | "command"
+        )
+    };
+    let is_clear = clear_of(facts.faults().filter(breaks_disks));
+    for call in facts
+        .of_clients()
+        .filter(|call| is_clear(call.start, call.end))
+    {
+        row.of_call(!call.error.starts_with("500"), call, "answered with 500");
+    }
+}
+
+pub(super) fn recovery(facts: &Facts, row: &mut Row) {
+    for note in facts.ok("recovery") {
+        // A cluster that gets no processor is not at fault.
+        let starved = facts
+            .ok("starved")
+            .filter(|late| note.end - late.end < signed(PATIENCE.as_nanos()));
+        let (verdict, excuse) = match starved.count() {
+            0..3 => (Verdict::Invalid, ""),
+            _ => (Verdict::Unknown, "; the machine was overloaded"),
+        };
+        row.weigh(note.value["problem"].is_null(), verdict, || {
+            format!("{}{excuse}", note.value.text("problem"))
+        });
+    }
+    for read in facts.ok("final") {
+        let probe = read
+            .value
+            .list("executions")
+            .iter()
+            .find(|e| e["payload"] == "probe");
+        if let Some(probe) = probe {
+            row.of_record(
+                probe["state"] == "succeeded",
+                probe,
+                "fresh work did not run",
+            );
+        }
+    }
+    if let (Some(healed), Some(serving)) = (facts.ok("healed").next(), facts.ok("serving").next()) {
+        let last = facts
+            .faults()
+            .map(|fault| fault.end)
+            .max()
+            .unwrap_or(healed.end);
+        let took = (serving.end - last) / MS;
+        row.figures.push(format!(
+            "all nodes served when asked, {took} ms after the last fault"
+        ));
+        if facts.setting["timing"] == true {
+            row.that(took <= RECOVERY_MS, || {
+                format!("that is more than {RECOVERY_MS} ms")
+            });
+        }
+    }
+}
+
+pub(super) fn availability(facts: &Facts, row: &mut Row) {
+    let is_clear = clear_of(facts.faults());
+    let calls: Vec<_> = facts
+        .of_clients()
+        .filter(|call| is_clear(call.start, call.end))
+        .collect();
+    let served = calls
+        .iter()
+        .filter(|call| call.error.is_empty() || call.error.starts_with('4'))
+        .count();
+    if !calls.is_empty() {
+        row.figures
+            .push(format!("{served} of {} calls served", calls.len()));
+        if facts.setting["timing"] == true {
+            row.that(served * 100 >= calls.len() * 99, || {
+                "that is less than 99 %".to_owned()
+            });
+        }
+    }
+}
+
+pub(super) fn lateness(facts: &Facts, row: &mut Row) {
+    let (is_clear, mut late) = (clear_of(facts.faults()), Vec::new());
+    // Workers of `races` are kept busy on purpose.
+    for (claim, lease) in facts
+        .grants()
+        .filter(|(c, l)| l["cause"] == "due" && l["attempt"] == 1 && c.workload != "races")
+    {
+        let ms = facts.wall_ms(claim.end) - lease.int("due_at");
+        late.extend(is_clear(claim.end - ms * MS, claim.end).then_some(ms));
+    }
+    late.sort_unstable();
+    if let Some(max) = late.last() {
+        let (p50, p99) = (quantile(&late, 50), quantile(&late, 99));
+        row.figures.push(format!(
+            "{} runs: median {p50} ms, p99 {p99} ms, max {max} ms",
+            late.len()
+        ));
+        if facts.setting["timing"] == true {
+            row.that(p99 <= LATE_P99_MS && *max <= LATE_MAX_MS, || {
+                format!("the bounds are {LATE_P99_MS} and {LATE_MAX_MS} ms")
+            });
+        }
+    }
+}
+
+pub(super) fn meaningful(facts: &Facts, row: &mut Row) {
+    let mut needs =
+        |holds: bool, otherwise: &str| row.weigh(holds, Verdict::Unknown, || otherwise.to_owned());
+    needs(
+        facts.ok("end").next().is_some(),
+        "the run did not reach its end",
+    );
+    for trouble in facts.ok("trouble") {
+        needs(false, trouble.value.text("problem"));
+    }
+    // Without a nemesis, elections show that somebody else broke something.
+    let is_by_hand = facts.faults().next().is_none() && facts.elections() > 0;
+    needs(
+        is_by_hand || facts.faults().any(Call::is_ok),
+        "no fault was installed",
+    );
+    let healed = facts.ok("healed").next().map_or(0, |note| note.end);
+    for workload in Workload::each() {
+        let name = name(&workload);
+        if facts
+            .setting
+            .text("workloads")
+            .split(',')
+            .any(|wanted| wanted == name)
+        {
+            let missing = workload.missing(facts.calls.iter().copied());
+            needs(
+                missing.is_empty(),
+                &format!("{name} never saw {}", missing.join(", nor ")),
+            );
+            let was_served = facts
+                .of_clients()
+                .any(|call| call.workload == name && call.is_ok() && call.end < healed);
+            needs(
+                was_served,
+                &format!("{name} had no answer before the faults were over"),
+            );
+            let reads = facts
+                .ok("final")
+                .filter(|read| read.workload == name)
+                .count();
+            needs(
+                signed(reads) == facts.setting.int("nodes"),
+                &format!("{name} has no final read of every node"),
+            );
+        }
+    }
+    for (nemesis, tries) in grouped(facts.faults(), |fault| fault.f.as_str()) {
+        if !tries.iter().any(|fault| fault.is_ok()) {
+            let answer = &tries[0].answer;
+            row.figures.push(format!(
+                "{nemesis} was {}: {}",
+                answer.text("effect"),
+                answer.text("note")
+            ));
+        }
+    }
+}

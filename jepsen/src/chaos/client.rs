@@ -1,0 +1,275 @@
+//! Calls of the API, each with one of three outcomes.
+//!
+//! Callers: workloads use a [`Client`], whose calls are in the history; the harness itself uses [`Servers`].
+//! Invariants:
+//! 1. A write has failed only when no connection was made or the answer is a 4xx. All else is unknown.
+//! 2. A client makes one call at a time, and takes a new process number after an unknown outcome.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::dice::Dice;
+use super::history::{Call, Outcome};
+use super::run::Run;
+use super::{Fallible, Fields, insist, rest, signed};
+
+/// The fields of answers that are kept: the others would make a history ten times as long.
+const KEPT: &str = "action after applied_index at at_least attempt attempts cause clock_ahead_ms concurrency_key count \
+    created_at detail due_at ended_at event_id events execution_id fencing_token finished_at generation id in_office items joint kind \
+    leader lease_expires_at lease_ms leased_at leases log_index log_time max_attempts members more next next_cursor node \
+    nominal_at open_executions outcome payload plan_hash reason replay_of replayed results retry revision schedule_id state status \
+    tenant term to transferred voter worker_id";
+
+/// Also turns instants into milliseconds since 1970.
+fn slim(value: &mut Value) {
+    static NAMES: std::sync::LazyLock<Vec<&str>> = std::sync::LazyLock::new(|| {
+        let mut names: Vec<_> = KEPT.split(' ').collect();
+        names.sort_unstable();
+        names
+    });
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|name, v| !v.is_null() && NAMES.binary_search(&name.as_str()).is_ok());
+            fields.values_mut().for_each(slim);
+        }
+        Value::Array(items) => items.iter_mut().for_each(slim),
+        Value::String(text) if text.ends_with('Z') => {
+            if let Ok(instant) = text.parse::<jiff::Timestamp>() {
+                *value = instant.as_millisecond().into();
+            }
+        }
+        _ => {}
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Request {
+    method: Method,
+    path: String,
+    body: Value,
+    header: Option<(&'static str, String)>,
+    /// A list that is read to its end, each page from the next node if `true`.
+    pages: Option<bool>,
+}
+
+impl Request {
+    fn new(method: Method, path: impl Into<String>, body: Value) -> Self {
+        Self {
+            method,
+            path: path.into(),
+            body,
+            header: None,
+            pages: None,
+        }
+    }
+
+    pub(super) fn get(path: impl Into<String>) -> Self {
+        Self::new(Method::GET, path, Value::Null)
+    }
+
+    pub(super) fn delete(path: impl Into<String>) -> Self {
+        Self::new(Method::DELETE, path, Value::Null)
+    }
+
+    pub(super) fn post(path: impl Into<String>, body: Value) -> Self {
+        Self::new(Method::POST, path, body)
+    }
+
+    pub(super) fn put(path: impl Into<String>, body: Value) -> Self {
+        Self::new(Method::PUT, path, body)
+    }
+
+    /// All pages, from one node. `path` has a query.
+    pub(super) fn list(path: impl Into<String>) -> Self {
+        Self {
+            pages: Some(false),
+            ..Self::get(path)
+        }
+    }
+
+    /// All pages, each from another node.
+    pub(super) fn roam(path: impl Into<String>) -> Self {
+        Self {
+            pages: Some(true),
+            ..Self::get(path)
+        }
+    }
+
+    pub(super) fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.header = Some((name, value.into()));
+        self
+    }
+}
+
+/// Outcome, answer and the code of the error.
+type Reply = (Outcome, Value, String);
+
+pub(super) struct Servers {
+    pub(super) urls: Vec<String>,
+    http: reqwest::Client,
+    token: Option<String>,
+    turn: Cell<usize>,
+    /// Short while there are faults, so that a silent node holds nobody for long.
+    pub(super) timeout: Cell<Duration>,
+}
+
+impl Servers {
+    pub(super) const CALM: Duration = Duration::from_secs(20);
+
+    pub(super) fn new(urls: Vec<String>, token: Option<String>) -> Fallible<Self> {
+        crate::http::install_tls();
+        let http = reqwest::Client::builder().no_proxy().build()?;
+        Ok(Self {
+            urls,
+            http,
+            token,
+            turn: Cell::new(0),
+            timeout: Cell::new(Self::CALM),
+        })
+    }
+
+    async fn exchange(
+        &self,
+        node: usize,
+        request: &Request,
+        cursor: &str,
+    ) -> reqwest::Result<Reply> {
+        let url = format!(
+            "{}{}{cursor}",
+            self.urls[node % self.urls.len()],
+            request.path
+        );
+        let mut http = self.http.request(request.method.clone(), url);
+        if let Some(token) = &self.token {
+            http = http.bearer_auth(token);
+        }
+        if let Some((name, value)) = &request.header {
+            http = http.header(*name, value);
+        }
+        if !request.body.is_null() {
+            http = http.json(&request.body);
+        }
+        let response = http.timeout(self.timeout.get()).send().await?;
+        let status = response.status().as_u16();
+        let index = response.headers().get("x-log-index");
+        let index = index.and_then(|text| text.to_str().ok()?.parse::<i64>().ok());
+        // `parse` is compiled with the library, so it is fast in every profile.
+        let body = response.text().await?.parse().ok().filter(Value::is_object);
+        let mut body = body.unwrap_or_else(|| json!({}));
+        let error = format!("{status} {}", body.text("code"));
+        slim(&mut body);
+        if let Some(index) = index {
+            body["log_index"] = index.into();
+        }
+        Ok(match status {
+            200..300 => (Outcome::Ok, body, String::new()),
+            404 if request.body.is_null() && request.pages.is_none() => {
+                (Outcome::Ok, Value::Null, String::new())
+            }
+            400..500 => (Outcome::Fail, body, error),
+            _ => (Outcome::Info, body, error),
+        })
+    }
+
+    async fn send(&self, mut node: usize, request: &Request) -> Reply {
+        let (mut items, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let (outcome, answer, error) = match self.exchange(node, request, &cursor).await {
+                Ok(reply) => reply,
+                Err(e) if e.is_connect() => {
+                    (Outcome::Fail, Value::Null, "no connection".to_owned())
+                }
+                Err(e) if e.is_timeout() => (Outcome::Info, Value::Null, "timeout".to_owned()),
+                Err(_) => (Outcome::Info, Value::Null, "connection lost".to_owned()),
+            };
+            if outcome != Outcome::Ok && request.method == Method::GET {
+                return (Outcome::Fail, answer, error);
+            }
+            let Some(roams) = request.pages else {
+                return (outcome, answer, error);
+            };
+            items.extend_from_slice(answer.list("items"));
+            match answer["next_cursor"].as_str() {
+                Some(next) => cursor = format!("&cursor={next}"),
+                None => return (outcome, json!({"items": items}), error),
+            }
+            node += usize::from(roams);
+        }
+    }
+
+    pub(super) async fn at(&self, node: usize, request: &Request) -> Fallible<Value> {
+        match self.send(node, request).await {
+            (Outcome::Ok, answer, _) => Ok(answer),
+            (_, answer, error) => {
+                let (url, detail) = (&self.urls[node % self.urls.len()], answer.text("detail"));
+                Err(format!("{url}{}: {error} {detail}", request.path).into())
+            }
+        }
+    }
+
+    /// Asks the node that answered last; after an error the next one has its turn.
+    pub(super) async fn any(&self, request: &Request) -> Fallible<Value> {
+        let node = self.turn.get();
+        self.at(node, request)
+            .await
+            .inspect_err(|_| self.turn.set(node + 1))
+    }
+
+    /// For requests that are safe to repeat.
+    pub(super) async fn surely(&self, request: &Request) -> Fallible<Value> {
+        insist("an answer", async || self.any(request).await).await
+    }
+}
+
+pub(super) struct Client<'a> {
+    run: &'a Run,
+    workload: &'a str,
+    process: i64,
+    route: Dice,
+    node: usize,
+}
+
+impl<'a> Client<'a> {
+    pub(super) fn new(run: &'a Run, workload: &'a str, name: &str) -> Self {
+        let mut route = Dice::new(run.options.seed, &format!("route of {name}"));
+        let node = route.below(run.servers.urls.len());
+        Self {
+            run,
+            workload,
+            process: run.next_process(),
+            route,
+            node,
+        }
+    }
+
+    pub(super) async fn call(&mut self, f: &str, value: Value, request: &Request) -> Call {
+        let mut call = Call::new(self.process, self.workload, f, value);
+        call.node = Some(signed(self.node + 1));
+        let mut call = self.run.history.begin(call);
+        (call.outcome, call.answer, call.error) = self.run.servers.send(self.node, request).await;
+        let call = self.run.history.end(call);
+        if call.outcome == Outcome::Info {
+            self.process = self.run.next_process();
+        }
+        // Clients mostly stay, so that both sides of a partition keep some.
+        if self.route.below(5) == 0 || !call.is_ok() {
+            self.node = self.route.below(self.run.servers.urls.len());
+        }
+        call
+    }
+
+    /// Repeats a call that is safe to repeat, until it succeeds or the run is over.
+    pub(super) async fn repeat(&mut self, f: &str, mut value: Value, request: &Request) -> Call {
+        loop {
+            let call = self.call(f, value.clone(), request).await;
+            if call.is_ok() || self.run.is_over() {
+                return call;
+            }
+            value["again"] = true.into();
+            rest(300).await;
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! What happened, as JSON lines: one when a call begins, one when it ends.
+//!
+//! Callers: clients and nemeses write, checkers and the report read.
+//! Invariants:
+//! 1. The first line is written before the request is sent, the second after the answer came.
+//! 2. A call without a second line has an unknown outcome.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::{Fallible, Fields, signed};
+
+/// Nanoseconds, in which histories count.
+pub(super) const MS: i64 = 1_000_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Ok,
+    /// It had no effect.
+    Fail,
+    /// It may have had its effect, or may have it later.
+    #[default]
+    Info,
+}
+
+impl Outcome {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Fail => "fail",
+            Self::Info => "info",
+        }
+    }
+}
+
+/// Both lines of a call.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Call {
+    /// Of its first line.
+    pub(super) index: i64,
+    /// A client's number, `nemesis` or `harness`.
+    pub(super) process: Value,
+    pub(super) workload: String,
+    pub(super) f: String,
+    pub(super) value: Value,
+    pub(super) node: Option<i64>,
+    pub(super) start: i64,
+    pub(super) end: i64,
+    pub(super) outcome: Outcome,
+    pub(super) answer: Value,
+    pub(super) error: String,
+}
+
+impl Call {
+    pub(super) fn new(process: impl Into<Value>, workload: &str, f: &str, value: Value) -> Self {
+        Self {
+            process: process.into(),
+            workload: workload.to_owned(),
+            f: f.to_owned(),
+            value,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn is_ok(&self) -> bool {
+        self.outcome == Outcome::Ok
+    }
+
+    pub(super) fn did(&self, f: &str) -> bool {
+        self.is_ok() && self.f == f
+    }
+
+    /// What the cluster said to a worker's report or renewal.
+    pub(super) fn result(&self) -> &Value {
+        &self.answer["results"][0]
+    }
+
+    fn line(&self, kind: &str, time: i64) -> Value {
+        json!({
+            "time": time, "process": self.process, "type": kind, "f": self.f, "value": self.value,
+            "workload": self.workload, "node": self.node,
+        })
+    }
+
+    pub(super) fn of_line(line: &Value) -> Self {
+        let outcomes = [Outcome::Ok, Outcome::Fail];
+        let outcome = outcomes.into_iter().find(|o| line["type"] == o.name());
+        let (process, value) = (line["process"].clone(), line["value"].clone());
+        Self {
+            index: line.int("index"),
+            node: line["node"].as_i64(),
+            start: line.int("time"),
+            end: line.int("time"),
+            outcome: outcome.unwrap_or_default(),
+            answer: line["answer"].clone(),
+            error: line.text("error").to_owned(),
+            ..Self::new(process, line.text("workload"), line.text("f"), value)
+        }
+    }
+}
+
+pub(super) struct History {
+    dir: PathBuf,
+    file: File,
+    begun: Instant,
+    lines: Cell<i64>,
+    ended: RefCell<Vec<Call>>,
+    /// A line could not be written.
+    pub(super) is_torn: Cell<bool>,
+}
+
+impl History {
+    pub(super) fn create(dir: &Path) -> Fallible<Self> {
+        fs::create_dir(dir.join("truth"))?;
+        Ok(Self {
+            dir: dir.to_owned(),
+            file: File::create(dir.join("history.jsonl"))?,
+            begun: Instant::now(),
+            lines: Cell::new(0),
+            ended: RefCell::default(),
+            is_torn: Cell::new(false),
+        })
+    }
+
+    pub(super) fn now(&self) -> i64 {
+        signed(self.begun.elapsed().as_nanos())
+    }
+
+    fn write(&self, mut file: &File, mut line: Value) -> i64 {
+        let index = self.lines.replace(self.lines.get() + 1);
+        line["index"] = index.into();
+        if file.write_all(format!("{line}\n").as_bytes()).is_err() {
+            self.is_torn.set(true);
+        }
+        index
+    }
+
+    pub(super) fn begin(&self, mut call: Call) -> Call {
+        call.start = self.now();
+        call.index = self.write(&self.file, call.line("invoke", call.start));
+        call
+    }
+
+    pub(super) fn end(&self, mut call: Call) -> Call {
+        call.end = self.now();
+        let mut line = call.line(call.outcome.name(), call.end);
+        line["invoke"] = call.index.into();
+        line["answer"] = call.answer.clone();
+        if !call.error.is_empty() {
+            line["error"] = call.error.as_str().into();
+        }
+        self.write(&self.file, line);
+        self.ended.borrow_mut().push(call.clone());
+        call
+    }
+
+    /// Something that the harness saw: one line.
+    pub(super) fn note(&self, workload: &str, f: &str, value: Value) {
+        self.note_in(&self.file, Call::new("harness", workload, f, value));
+    }
+
+    /// The same in a file of `witness`: a worker, or the fenced resource.
+    pub(super) fn testify(&self, witness: &str, workload: &str, f: &str, value: Value) {
+        let path = self.dir.join(format!("truth/{witness}.jsonl"));
+        match File::options().create(true).append(true).open(path) {
+            Ok(file) => self.note_in(&file, Call::new(witness, workload, f, value)),
+            Err(_) => self.is_torn.set(true),
+        }
+    }
+
+    fn note_in(&self, file: &File, mut call: Call) {
+        call.outcome = Outcome::Ok;
+        self.write(file, call.line("ok", self.now()));
+        self.ended.borrow_mut().push(call);
+    }
+
+    pub(super) fn so_far(&self) -> Ref<'_, Vec<Call>> {
+        self.ended.borrow()
+    }
+}
+
+/// The history and what the witnesses wrote, in the order in which the calls began.
+pub(super) fn load(dir: &Path) -> Fallible<Vec<Call>> {
+    let mut files = vec![dir.join("history.jsonl")];
+    let truth = fs::read_dir(dir.join("truth"));
+    for entry in truth.map_err(|e| format!("{} holds no run: {e}", dir.display()))? {
+        files.push(entry?.path());
+    }
+    let mut calls: BTreeMap<i64, Call> = BTreeMap::new();
+    for file in files {
+        for line in fs::read_to_string(file)?.lines() {
+            let line: Value = serde_json::from_str(line)?;
+            let mut call = Call::of_line(&line);
+            if let Some(index) = line["invoke"].as_i64() {
+                let first = calls.get(&index).ok_or("a call ends that never began")?;
+                (call.index, call.start) = (index, first.start);
+            }
+            calls.insert(call.index, call);
+        }
+    }
+    Ok(calls.into_values().collect())
+}

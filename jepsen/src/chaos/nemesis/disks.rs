@@ -1,0 +1,129 @@
+//! Faults of a node's disk.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use futures::future::try_join_all;
+use nix::sys::signal::Signal::SIGKILL;
+
+use super::{Effect, Strike};
+use crate::chaos::nodes::{Dial, Node};
+use crate::chaos::{Fallible, rest};
+
+/// Those that are not empty.
+fn files_below(dir: &Path) -> Fallible<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.extend(files_below(&path)?);
+        } else if path.metadata()?.len() > 0 {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Truncates each file to its length at its last sync; answers how many bytes went.
+fn drop_unsynced(node: &Node) -> Fallible<u64> {
+    let journal = fs::read(node.machine.join("journal"))?;
+    let mut synced = BTreeMap::new();
+    for [inode, length] in journal.as_chunks::<8>().0.as_chunks::<2>().0 {
+        let known = synced.entry(u64::from_ne_bytes(*inode)).or_insert(0);
+        *known = u64::from_ne_bytes(*length).max(*known);
+    }
+    let mut dropped = 0;
+    for path in files_below(&node.data)? {
+        let found = path.metadata()?;
+        let kept = synced
+            .get(&found.ino())
+            .map_or(0, |length| found.len().min(*length));
+        File::options().write(true).open(path)?.set_len(kept)?;
+        dropped += found.len() - kept;
+    }
+    Ok(dropped)
+}
+
+impl Strike<'_> {
+    pub(super) async fn fail(&self, dial: Dial, error: &str) -> Fallible<Effect> {
+        self.victim()?.is_excused.set(true);
+        self.turn(dial, &[1], error).await
+    }
+
+    pub(super) async fn slow(&mut self) -> Fallible<Effect> {
+        let ms = self.dice.pick(&[100, 500, 3000]);
+        self.turn(Dial::SyncMs, &[ms], &format!("{ms} ms a sync"))
+            .await
+    }
+
+    pub(super) async fn power_cut(&mut self) -> Fallible<Effect> {
+        let victims = self.victims()?;
+        // The disks go first, so that an answer which does not wait for them has time to arrive.
+        victims
+            .iter()
+            .try_for_each(|node| node.turn(Dial::SyncMs, 3_600_000))?;
+        rest(700).await;
+        try_join_all(victims.iter().map(|node| node.stop(SIGKILL))).await?;
+        let mut dropped = 0;
+        for node in &victims {
+            node.turn(Dial::SyncMs, 0)?;
+            dropped += drop_unsynced(node)?;
+        }
+        rest(self.ms / 2).await;
+        Ok(Effect::Installed(format!(
+            "{}: {dropped} bytes lost",
+            self.named(victims.len())
+        )))
+    }
+
+    pub(super) async fn corrupt(&mut self) -> Fallible<Effect> {
+        let node = self.victim()?;
+        node.stop(SIGKILL).await?;
+        let mut files = files_below(&node.data)?;
+        let name = |path: &Path| {
+            path.strip_prefix(&node.data)
+                .unwrap_or(path)
+                .display()
+                .to_string()
+        };
+        // Nothing reads these.
+        files.retain(|path| {
+            !["LOG", "LOCK", "OPTIONS"]
+                .iter()
+                .any(|word| name(path).contains(word))
+        });
+        let (mut files, wanted) = (
+            self.dice.shuffled(files),
+            self.dice.pick(&[".log", ".sst", "MANIFEST", ""]),
+        );
+        files.sort_by_key(|path| !name(path).contains(wanted));
+        let path = files.first().ok_or("the node has no files")?;
+        let mut bytes = fs::read(path)?;
+        let at = self.dice.below(bytes.len());
+        let damage = match self.dice.below(4) {
+            0 => fs::remove_file(path).map(|()| "deleted".to_owned()),
+            1 => fs::write(path, &bytes[..at]).map(|()| format!("truncated to {at} bytes")),
+            _ => {
+                bytes[at] ^= 1 << self.dice.below(8);
+                fs::write(path, bytes).map(|()| format!("flipped in byte {at}"))
+            }
+        }?;
+        self.nodes()?.start(self.order[0])?;
+        node.is_excused.set(true);
+        rest(self.ms).await;
+        let fate = if node.pid().is_some() {
+            "ran on"
+        } else {
+            "stopped"
+        };
+        // Damage may show much later, when another disk has had its turn.
+        let replaced = self.replace().await?;
+        Ok(Effect::Installed(format!(
+            "{} {damage}, the node {fate}; {replaced}",
+            name(path)
+        )))
+    }
+}

@@ -1,0 +1,329 @@
+//! The faults, and when each comes.
+//!
+//! Two lanes run side by side, one for the network and one for everything else, so faults of the two overlap. Callers: `run`.
+//! Invariants:
+//! 1. The plan of a lane is a function of the seed. Only who leads is looked up when a fault begins.
+//! 2. A fault heals itself before it returns. The next one on a machine waits until all nodes serve, so one disk at most is damaged.
+
+mod disks;
+mod members;
+mod partitions;
+mod processes;
+
+use clap::ValueEnum;
+use serde_json::json;
+
+use super::dice::Dice;
+use super::history::{Call, Outcome};
+use super::nodes::{Dial, Node, Nodes};
+use super::run::{Phase, Run};
+use super::{Fallible, rest};
+
+/// The comments are what `--help` shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Nemesis {
+    /// Every nemesis that the cluster allows, but outages and the upgrade
+    All,
+    /// No faults: you break the cluster yourself
+    None,
+    /// SIGKILL for one node, a majority or all
+    Kill,
+    /// SIGKILL for the leader, within 50 ms of a due time
+    KillAtDue,
+    /// SIGSTOP for one node, a majority or all
+    Pause,
+    /// SIGTERM and a new start, node by node
+    Restart,
+    /// A node runs for 10 ms in every 200
+    Starve,
+    /// A node can open no more files or connections
+    Descriptors,
+    /// A minority is cut off
+    Partition,
+    /// A node can only send, or only receive
+    OneWay,
+    /// Two halves that share one node
+    Bridge,
+    /// Each node reaches only its two neighbours; needs five nodes
+    Ring,
+    /// A node is cut off again and again
+    Flap,
+    /// Packets come up to 400 ms late, and out of order
+    Delay,
+    /// 10 to 50 % of a node's packets are lost; needs namespaces
+    Loss,
+    /// A node's wall clock jumps by up to an hour, or back and forth ten times a second
+    ClockJump,
+    /// A node's wall clock runs 10 or 30 % fast or slow
+    ClockDrift,
+    /// A node's writes fail with ENOSPC
+    DiskFull,
+    /// A node's syncs take 100 ms to 3 s
+    DiskSlow,
+    /// A node's syncs fail with EIO
+    DiskFail,
+    /// A file of a node has a bit flipped, is truncated or is deleted; later the node is replaced
+    DiskCorrupt,
+    /// One node, a majority or all are killed and lose what they had not synced
+    PowerCut,
+    /// A node is removed, and an empty one added
+    Membership,
+    /// A node is away until the others have purged the log that it needs
+    Snapshot,
+    /// All nodes are down for 7 s. If misfire is the only workload, all clocks leap meanwhile, once by a million seconds
+    Outage,
+    /// Node by node restarts as the next version
+    Upgrade,
+    /// The leader is asked to hand over; works with --servers
+    Transfer,
+    /// Workers stall beyond their lease, vanish, give work back, repeat reports and renew in bursts; works with --servers
+    Workers,
+    /// Your --break command, then your --heal command; works with --servers
+    Command,
+}
+
+impl Nemesis {
+    pub(super) fn is_network(self) -> bool {
+        (Self::Partition..=Self::Loss).contains(&self)
+    }
+
+    pub(super) fn needs_machines(self) -> bool {
+        (Self::Kill..=Self::Upgrade).contains(&self)
+    }
+
+    /// Those that go with any workload.
+    pub(super) fn ordinary() -> Vec<Self> {
+        let special = [
+            Self::All,
+            Self::None,
+            Self::Outage,
+            Self::Upgrade,
+            Self::Command,
+        ];
+        let all = Self::value_variants().iter().copied();
+        all.filter(|nemesis| !special.contains(nemesis)).collect()
+    }
+}
+
+/// As on the command line.
+pub(super) fn name(of: &impl ValueEnum) -> String {
+    of.to_possible_value()
+        .map(|v| v.get_name().to_owned())
+        .unwrap_or_default()
+}
+
+enum Effect {
+    Installed(String),
+    /// It cannot be done here.
+    Skipped(&'static str),
+    /// It was tried, and nothing shows that it bit.
+    Indeterminate(String),
+}
+
+impl Effect {
+    fn of(has_bitten: bool, note: String) -> Self {
+        if has_bitten {
+            Self::Installed(note)
+        } else {
+            Self::Indeterminate(note)
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Planned {
+    nemesis: Nemesis,
+    after_ms: i64,
+    for_ms: i64,
+    dice: Dice,
+}
+
+/// Round after round, each with every nemesis once.
+fn plan(mut dice: Dice, nemeses: &[Nemesis]) -> impl Iterator<Item = Planned> {
+    let mut round = Vec::new();
+    std::iter::from_fn(move || {
+        if round.is_empty() {
+            round = dice.shuffled(nemeses.to_vec());
+        }
+        Some(Planned {
+            nemesis: round.pop()?,
+            after_ms: dice.between(2000, 6000),
+            for_ms: dice.between(2000, 5000),
+            dice: Dice::new(dice.draw(), "fault"),
+        })
+    })
+}
+
+/// A fault under way.
+struct Strike<'a> {
+    run: &'a Run,
+    dice: Dice,
+    ms: i64,
+    /// All places, the victim first. Two times in three that is the leader.
+    order: Vec<usize>,
+}
+
+impl<'a> Strike<'a> {
+    fn nodes(&self) -> Fallible<&'a Nodes> {
+        Ok(self
+            .run
+            .nodes
+            .as_ref()
+            .ok_or("the cluster is not the run's own")?)
+    }
+
+    fn victim(&self) -> Fallible<&'a Node> {
+        Ok(&self.nodes()?.all[self.order[0]])
+    }
+
+    /// One node, a majority or all.
+    fn victims(&mut self) -> Fallible<Vec<&'a Node>> {
+        let (all, size) = (&self.nodes()?.all, self.order.len());
+        let count = self.dice.pick(&[1, 1, size / 2 + 1, size]);
+        Ok(self.order[..count]
+            .iter()
+            .map(|place| &all[*place])
+            .collect())
+    }
+
+    /// The first `count` nodes, for people.
+    fn named(&self, count: usize) -> String {
+        let names: Vec<_> = self.order[..count]
+            .iter()
+            .map(|n| format!("n{}", n + 1))
+            .collect();
+        names.join(" ")
+    }
+
+    /// Turns a dial of the victim to each of `values` in turn, and back.
+    async fn turn(&self, dial: Dial, values: &[i64], note: &str) -> Fallible<Effect> {
+        let node = self.victim()?;
+        let before = node.read(Dial::Hits)?;
+        for (_, value) in (0..self.ms / 100).zip(values.iter().cycle()) {
+            node.turn(dial, *value)?;
+            rest(100).await;
+        }
+        node.turn(dial, 0)?;
+        Ok(Effect::of(
+            node.read(Dial::Hits)? > before,
+            format!("{}: {note}", self.named(1)),
+        ))
+    }
+
+    async fn land(&mut self, nemesis: Nemesis) -> Fallible<Effect> {
+        use Nemesis as N;
+        let needs_others = matches!(
+            nemesis,
+            N::DiskCorrupt | N::Membership | N::Snapshot | N::ClockJump | N::ClockDrift
+        );
+        if self.order.len() < 3 && (needs_others || nemesis.is_network()) {
+            return Ok(Effect::Skipped("needs three nodes"));
+        }
+        match nemesis {
+            N::All | N::None => Ok(Effect::Skipped("is no fault")),
+            N::Kill => self.kill().await,
+            N::KillAtDue => self.kill_at_due().await,
+            N::Pause => self.pause().await,
+            N::Restart | N::Upgrade => self.restart(nemesis == N::Upgrade).await,
+            N::Starve => self.starve().await,
+            N::Descriptors => self.descriptors().await,
+            N::Partition | N::OneWay | N::Bridge | N::Ring | N::Flap => self.cut(nemesis).await,
+            N::Delay | N::Loss => self.degrade(nemesis == N::Loss).await,
+            N::ClockJump => self.jump().await,
+            N::ClockDrift => self.drift().await,
+            N::DiskFull => self.fail(Dial::Full, "ENOSPC").await,
+            N::DiskFail => self.fail(Dial::SyncFails, "EIO").await,
+            N::DiskSlow => self.slow().await,
+            N::DiskCorrupt => self.corrupt().await,
+            N::PowerCut => self.power_cut().await,
+            N::Membership => self.replace().await.map(Effect::Installed),
+            N::Snapshot => self.snapshot().await,
+            N::Outage => self.outage().await,
+            N::Transfer => Ok(self.transfer().await),
+            N::Workers => Ok(self.workers().await),
+            N::Command => self.command().await,
+        }
+    }
+}
+
+async fn strike(run: &Run, planned: Planned) -> Fallible {
+    let Planned {
+        nemesis,
+        for_ms: ms,
+        mut dice,
+        ..
+    } = planned;
+    let mut order = dice.shuffled((0..run.servers.urls.len()).collect());
+    if dice.below(3) > 0 || nemesis == Nemesis::KillAtDue {
+        order.sort_by_key(|place| *place != run.leader.get());
+    }
+    let value = json!({"network": nemesis.is_network()});
+    let mut call = run
+        .history
+        .begin(Call::new("nemesis", "", &name(&nemesis), value));
+    let landed = Strike {
+        run,
+        dice,
+        ms,
+        order,
+    }
+    .land(nemesis)
+    .await;
+    let (outcome, effect, note) = match &landed {
+        Ok(Effect::Installed(note)) => (Outcome::Ok, "installed", note.clone()),
+        Ok(Effect::Skipped(why)) => (Outcome::Fail, "skipped", (*why).to_owned()),
+        Ok(Effect::Indeterminate(note)) => (Outcome::Info, "indeterminate", note.clone()),
+        Err(error) => (Outcome::Info, "indeterminate", error.to_string()),
+    };
+    run.say(&format!("{:<13} {effect}: {note}", call.f));
+    (call.outcome, call.answer) = (outcome, json!({"effect": effect, "note": note}));
+    run.history.end(call);
+    landed.map(drop)
+}
+
+/// Strikes until the time is over and each of `owed` has had its turn.
+pub(super) async fn lane(run: &Run, is_network: bool, mut owed: Vec<Nemesis>) -> Fallible {
+    let mut nemeses = run.options.nemeses();
+    nemeses.retain(|nemesis| nemesis.is_network() == is_network);
+    owed.retain(|nemesis| nemeses.contains(nemesis));
+    let dice = Dice::new(
+        run.options.seed,
+        if is_network { "network" } else { "machines" },
+    );
+    for planned in plan(dice, &nemeses) {
+        run.rest_during(Phase::Faults, planned.after_ms).await;
+        if run.phase() > Phase::Faults {
+            if owed.is_empty() {
+                break;
+            } else if !owed.contains(&planned.nemesis) {
+                continue;
+            }
+        }
+        owed.retain(|nemesis| *nemesis != planned.nemesis);
+        strike(run, planned).await?;
+        if !is_network {
+            run.settle().await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_follows_from_its_seed_and_gives_each_nemesis_its_turn() {
+        let all = Nemesis::ordinary();
+        let round = |seed| {
+            plan(Dice::new(seed, ""), &all)
+                .take(all.len())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(round(1), round(1));
+        assert_ne!(round(1), round(2));
+        let mut came: Vec<_> = round(3).iter().map(|planned| planned.nemesis).collect();
+        came.sort();
+        assert_eq!(came, all);
+    }
+}

@@ -1,0 +1,75 @@
+//! Faults of the network between nodes.
+
+use super::{Effect, Nemesis, Strike};
+use crate::chaos::network::Way;
+use crate::chaos::{Fallible, rest};
+
+impl Strike<'_> {
+    /// The ways for which `is_hit` holds; it is asked about positions in `order`.
+    fn ways(&self, is_hit: impl Fn(usize, usize) -> bool) -> Vec<Way> {
+        let size = self.order.len();
+        let pairs = (0..size).flat_map(|a| (0..size).map(move |b| (a, b)));
+        let hit = pairs.filter(|(a, b)| a != b && is_hit(*a, *b));
+        hit.map(|(a, b)| (self.order[a], self.order[b])).collect()
+    }
+
+    pub(super) async fn cut(&mut self, shape: Nemesis) -> Fallible<Effect> {
+        let (size, middle) = (self.order.len(), self.order.len() / 2);
+        let (minority, is_mute) = (1 + self.dice.below(middle), self.dice.below(2) == 0);
+        let (ways, count, note) = match shape {
+            Nemesis::Ring if size < 5 => return Ok(Effect::Skipped("needs five nodes")),
+            Nemesis::Ring => (
+                self.ways(|a, b| (2..size - 1).contains(&a.abs_diff(b))),
+                size,
+                "in a ring",
+            ),
+            Nemesis::Bridge => (
+                self.ways(|a, b| a.min(b) < middle && a.max(b) > middle),
+                size,
+                "joined only by the middle one",
+            ),
+            Nemesis::OneWay if is_mute => (self.ways(|a, _| a == 0), 1, "cannot send"),
+            Nemesis::OneWay => (self.ways(|_, b| b == 0), 1, "cannot receive"),
+            _ => (
+                self.ways(|a, b| (a < minority) != (b < minority)),
+                minority,
+                "cut off",
+            ),
+        };
+        let network = &self.nodes()?.network;
+        if shape == Nemesis::Flap {
+            for _ in 0..self.ms / 1000 {
+                network.cut(&ways, self.dice.between(200, 1500)).await?;
+                rest(self.dice.between(100, 500)).await;
+            }
+        } else {
+            network.cut(&ways, self.ms).await?;
+        }
+        Ok(Effect::Installed(format!("{} {note}", self.named(count))))
+    }
+
+    pub(super) async fn degrade(&mut self, loses: bool) -> Fallible<Effect> {
+        let (delay, loss) = if loses {
+            (0, self.dice.pick(&[10, 30, 50]))
+        } else {
+            (self.dice.pick(&[40, 120, 400]), 0)
+        };
+        let ways = self.ways(|a, b| a == 0 || b == 0);
+        let how = if loses {
+            format!("{loss} % lost")
+        } else {
+            format!("up to {delay} ms late")
+        };
+        Ok(
+            match self
+                .nodes()?
+                .network
+                .degrade(&ways, delay, loss, self.ms)
+                .await?
+            {
+                Some(has_bitten) => Effect::of(has_bitten, format!("{}: {how}", self.named(1))),
+                None => Effect::Skipped("needs network namespaces and /dev/net/tun"),
+            },
+        )
+    }
+}

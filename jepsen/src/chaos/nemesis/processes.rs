@@ -1,0 +1,168 @@
+//! Faults of processes and their clocks. The lane starts again what is left dead here.
+
+use futures::future::try_join_all;
+use nix::sys::signal::Signal::{SIGCONT, SIGKILL, SIGSTOP, SIGTERM};
+use serde_json::json;
+use tokio::process::Command;
+
+use super::{Effect, Strike};
+use crate::chaos::nodes::Dial;
+use crate::chaos::workloads::Workload;
+use crate::chaos::{Fallible, execute, rest, shell};
+
+impl Strike<'_> {
+    pub(super) async fn kill(&mut self) -> Fallible<Effect> {
+        let victims = self.victims()?;
+        try_join_all(victims.iter().map(|node| node.stop(SIGKILL))).await?;
+        rest(self.ms).await;
+        Ok(Effect::Installed(self.named(victims.len())))
+    }
+
+    pub(super) async fn kill_at_due(&mut self) -> Fallible<Effect> {
+        let aim = self.dice.between(-50, 45);
+        // Schedules are due at full seconds. A busy machine may oversleep one.
+        for _ in 0..20 {
+            rest((aim - self.run.wall_ms()).rem_euclid(1000)).await;
+            let off = (self.run.wall_ms() + 500) % 1000 - 500;
+            if off.abs() <= 50 {
+                self.victim()?.stop(SIGKILL).await?;
+                rest(1000).await;
+                return Ok(Effect::Installed(format!(
+                    "{} at {off:+} ms",
+                    self.named(1)
+                )));
+            }
+        }
+        Ok(Effect::Skipped("the machine is too busy to aim"))
+    }
+
+    pub(super) async fn pause(&mut self) -> Fallible<Effect> {
+        let victims = self.victims()?;
+        victims.iter().try_for_each(|node| node.signal(SIGSTOP))?;
+        rest(self.ms).await;
+        victims.iter().try_for_each(|node| node.signal(SIGCONT))?;
+        Ok(Effect::Installed(self.named(victims.len())))
+    }
+
+    /// What a CPU quota does, without rights and without load on the machine.
+    pub(super) async fn starve(&self) -> Fallible<Effect> {
+        for _ in 0..self.ms / 200 {
+            self.victim()?.signal(SIGSTOP)?;
+            rest(190).await;
+            self.victim()?.signal(SIGCONT)?;
+            rest(10).await;
+        }
+        Ok(Effect::Installed(self.named(1)))
+    }
+
+    pub(super) async fn restart(&self, upgrades: bool) -> Fallible<Effect> {
+        for place in &self.order {
+            let node = &self.nodes()?.all[*place];
+            node.stop(SIGTERM).await?;
+            if upgrades && node.version.replace(Some("after")) == Some("before") {
+                self.run
+                    .history
+                    .note("", "upgraded", json!({"node": place + 1}));
+            }
+            self.run.settle().await?;
+            rest(self.ms / 4).await;
+        }
+        Ok(Effect::Installed(self.named(self.order.len())))
+    }
+
+    pub(super) async fn descriptors(&self) -> Fallible<Effect> {
+        let node = self.victim()?;
+        let Some(pid) = node.pid() else {
+            return Ok(Effect::Skipped("the node is down"));
+        };
+        node.is_excused.set(true);
+        // Only the soft limit: a hard one could not be raised again.
+        let lower =
+            format!("prlimit -p {pid} --nofile --noheadings -o SOFT; prlimit -p {pid} --nofile=3:");
+        let Ok(before) = shell(&lower).await else {
+            return Ok(Effect::Skipped("needs prlimit"));
+        };
+        rest(self.ms).await;
+        let raise = format!("prlimit -p {pid} --nofile={}:", before.trim());
+        if node.pid() == Some(pid) && shell(&raise).await.is_err() {
+            node.stop(SIGKILL).await?;
+        }
+        Ok(Effect::Installed(self.named(1)))
+    }
+
+    pub(super) async fn jump(&mut self) -> Fallible<Effect> {
+        let by = self.dice.pick(&[300, 1500, 20_000, 3_600_000]) * self.dice.pick(&[1, -1]);
+        if self.dice.below(4) == 0 {
+            return self
+                .turn(
+                    Dial::JumpMs,
+                    &[by, 0],
+                    &format!("{by:+} ms, back and forth"),
+                )
+                .await;
+        }
+        self.turn(Dial::JumpMs, &[by], &format!("{by:+} ms")).await
+    }
+
+    pub(super) async fn drift(&mut self) -> Fallible<Effect> {
+        let percent = self.dice.pick(&[-30, -10, 10, 30]);
+        self.victim()?
+            .turn(Dial::DriftSinceMs, self.run.wall_ms())?;
+        self.turn(Dial::DriftPercent, &[percent], &format!("{percent:+} %"))
+            .await
+    }
+
+    pub(super) async fn outage(&mut self) -> Fallible<Effect> {
+        let all = &self.nodes()?.all;
+        try_join_all(all.iter().map(|node| node.stop(SIGKILL))).await?;
+        let (down, leapt) = (self.run.history.now(), all[0].read(Dial::LeapMs)?);
+        rest(7000).await;
+        // Other workloads rely on keys and leases that a leap would end.
+        let seconds = match (self.run.options.workloads() == [Workload::Misfire], leapt) {
+            (false, _) => 0,
+            (true, 0) => 1_000_000,
+            (true, _) => self.dice.pick(&[0, 60, 3600]),
+        };
+        all.iter()
+            .try_for_each(|node| node.turn(Dial::LeapMs, leapt + seconds * 1000))?;
+        self.run.history.note(
+            "",
+            "downtime",
+            json!({"since": down, "leap_ms": seconds * 1000}),
+        );
+        Ok(Effect::Installed(format!(
+            "all nodes, for {} s by their clocks",
+            seconds + 7
+        )))
+    }
+
+    pub(super) async fn workers(&self) -> Effect {
+        self.run.mischief.set(Some(0));
+        rest(self.ms).await;
+        let count = self.run.mischief.take().unwrap_or(0);
+        Effect::of(count > 0, format!("{count} leases mishandled"))
+    }
+
+    pub(super) async fn command(&self) -> Fallible<Effect> {
+        let (options, place) = (&self.run.options, self.order[0]);
+        let (Some(breaks), Some(heals)) = (&options.r#break, &options.heal) else {
+            return Ok(Effect::Skipped("needs --break and --heal"));
+        };
+        let call = async |script: &str| {
+            let mut command = Command::new("sh");
+            command
+                .args(["-c", script])
+                .env("NODE", (place + 1).to_string());
+            execute(command.env("NODE_URL", &self.run.servers.urls[place])).await
+        };
+        let broken = call(breaks).await;
+        rest(self.ms).await;
+        call(heals)
+            .await
+            .map_err(|e| format!("--heal failed for {}: {e}", self.named(1)))?;
+        Ok(match broken {
+            Ok(_) => Effect::Installed(self.named(1)),
+            Err(error) => Effect::Indeterminate(format!("{}: {error}", self.named(1))),
+        })
+    }
+}

@@ -1,0 +1,212 @@
+//! The network between the nodes of a run. Clients always reach every node.
+//!
+//! With namespaces the harness is a router, with a veth pair to each node, and faults hit packets. Without, nodes reach each other
+//! through [`Links`], and faults hit bytes. Callers: `nodes`, `nemesis`.
+//! Invariant: `ip` is only run in a namespace that had no address. None has a name, so all end with their processes.
+
+use std::cell::RefCell;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt;
+use tokio::process::{Child, Command};
+
+use super::{Fallible, compile, require, rest, shell};
+use crate::links::Links;
+
+const ROUTER: &str = "ip link set lo up; cd /proc/sys/net/ipv4; echo 1 >ip_forward
+    echo 0 >conf/all/rp_filter; echo 0 >conf/default/rp_filter";
+
+/// Starts this program anew in a network namespace of its own, with `--isolated`. Returns only where that is not allowed.
+pub fn isolate() {
+    let unshare = || {
+        let mut command = std::process::Command::new("unshare");
+        if !nix::unistd::geteuid().is_root() {
+            command.arg("--map-root-user");
+        }
+        command.arg("--net");
+        command
+    };
+    let trial = format!(
+        "{ROUTER}; ip link add name one type veth peer name two; ip rule add iif one blackhole; nsenter -t $$ -n true"
+    );
+    let tried = unshare().args(["sh", "-ec", &trial]).output();
+    if let (true, Ok(own)) = (
+        tried.is_ok_and(|t| t.status.success()),
+        std::env::current_exe(),
+    ) {
+        let words = std::env::args_os().skip(1);
+        let _the_proxy_then = unshare().arg(own).args(words).arg("--isolated").exec();
+    }
+}
+
+/// From one node to another, by their places.
+pub(super) type Way = (usize, usize);
+
+pub(super) enum Network {
+    Namespaces {
+        holders: Vec<Child>,
+        detour: PathBuf,
+    },
+    Proxy {
+        links: Links,
+        ids: RefCell<Vec<u64>>,
+    },
+}
+
+/// Starts a program that prints a byte when it is ready and ends with its input.
+async fn attend(command: &mut Command) -> Fallible<Child> {
+    let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = piped.process_group(0).kill_on_drop(true).spawn()?;
+    child.stdout.as_mut().ok_or("no output")?.read_u8().await?;
+    Ok(child)
+}
+
+impl Network {
+    pub(super) async fn lay(size: usize, is_isolated: bool, scratch: &Path) -> Fallible<Self> {
+        if !is_isolated {
+            return Ok(Self::Proxy {
+                links: Links::default(),
+                ids: RefCell::new(vec![0; size]),
+            });
+        }
+        require(
+            shell("ip -o address").await?.is_empty(),
+            "this network is not the run's own",
+        )?;
+        shell(ROUTER).await?;
+        let mut holders = Vec::new();
+        for n in 1..=size {
+            let holder =
+                attend(Command::new("unshare").args(["--net", "sh", "-c", "echo; read _"])).await?;
+            let pid = holder.id().ok_or("no namespace")?;
+            shell(&format!(
+                "printf '%s\\n' 'link add name node{n} up type veth peer name eth0 netns {pid}' \
+                   'address add 10.77.{n}.1/24 dev node{n}' | ip -batch -
+                 printf '%s\\n' 'link set lo up' 'link set eth0 up' 'address add 10.77.{n}.2/24 dev eth0' \
+                   'route add default via 10.77.{n}.1' | nsenter -t {pid} -n ip -batch -"
+            ))
+            .await?;
+            holders.push(holder);
+        }
+        Ok(Self::Namespaces {
+            holders,
+            detour: scratch.join("detour"),
+        })
+    }
+
+    pub(super) fn host(&self, node: usize) -> String {
+        // Addresses of its own for each run: a port that is free while its node is down could be taken.
+        let (pid, n) = (std::process::id(), node + 1);
+        match self {
+            Self::Namespaces { .. } => format!("10.77.{n}.2"),
+            Self::Proxy { .. } => format!("127.{}.{}.{n}", 1 + pid / 256 % 254, pid % 256),
+        }
+    }
+
+    /// Where the others reach `node`, which has the number `id` from now on and listens at `listens`.
+    pub(super) async fn connect(&self, node: usize, id: u64, listens: String) -> Fallible<String> {
+        let Self::Proxy { links, ids } = self else {
+            return Ok(listens);
+        };
+        ids.borrow_mut()[node] = id;
+        Ok(links.before(id, listens.parse()?).await?.to_string())
+    }
+
+    /// `env`, in the network of `node`.
+    pub(super) fn enter(&self, node: usize) -> std::process::Command {
+        let Self::Namespaces { holders, .. } = self else {
+            return std::process::Command::new("env");
+        };
+        let mut command = std::process::Command::new("nsenter");
+        command.args([
+            "-t",
+            &holders[node].id().unwrap_or(0).to_string(),
+            "-n",
+            "env",
+        ]);
+        command
+    }
+
+    async fn divert(&self, ways: &[Way], action: &str, ms: i64) -> Fallible {
+        let script = |verb: &str| {
+            let rule = |(a, b): &Way| {
+                format!(
+                    "rule {verb} pref 7 iif node{} to {} {action}",
+                    a + 1,
+                    self.host(*b)
+                )
+            };
+            format!(
+                "echo '{}' | ip -batch -",
+                ways.iter().map(rule).collect::<Vec<_>>().join("\n")
+            )
+        };
+        shell(&script("add")).await?;
+        rest(ms).await;
+        shell(&script("del")).await.map(drop)
+    }
+
+    /// Nothing goes these ways for `ms`, and nobody is told.
+    pub(super) async fn cut(&self, ways: &[Way], ms: i64) -> Fallible {
+        let Self::Proxy { links, ids } = self else {
+            return self.divert(ways, "blackhole", ms).await;
+        };
+        for (from, to) in ways {
+            links.cut_way(ids.borrow()[*from], ids.borrow()[*to]);
+        }
+        rest(ms).await;
+        links.heal();
+        Ok(())
+    }
+
+    /// Delays and loses what goes these ways for `ms`. Answers whether anything did; `None`: it cannot be done here.
+    pub(super) async fn degrade(
+        &self,
+        ways: &[Way],
+        delay_ms: u64,
+        loss_percent: u64,
+        ms: i64,
+    ) -> Fallible<Option<bool>> {
+        match self {
+            Self::Proxy { .. } if loss_percent > 0 => Ok(None),
+            Self::Proxy { links, ids } => {
+                for (a, b) in ways {
+                    links.delay(
+                        ids.borrow()[*a],
+                        ids.borrow()[*b],
+                        Duration::from_millis(delay_ms),
+                    );
+                }
+                rest(ms).await;
+                links.heal();
+                Ok(Some(true))
+            }
+            Self::Namespaces { detour, .. } => {
+                if !detour.exists() {
+                    compile(include_str!("detour.c"), detour, &[]).await?;
+                }
+                let words = [delay_ms, loss_percent].map(|n| n.to_string());
+                let Ok(mut device) = attend(Command::new(detour).args(words)).await else {
+                    return Ok(None);
+                };
+                shell("ip link set detour up; ip route add default dev detour table 7").await?;
+                self.divert(ways, "table 7", ms).await?;
+                drop(device.stdin.take());
+                let came = String::from_utf8(device.wait_with_output().await?.stdout)?;
+                Ok(Some(came.parse::<u64>()? > 0))
+            }
+        }
+    }
+
+    pub(super) async fn remove(self) -> Fallible {
+        if let Self::Namespaces { holders, .. } = self {
+            for mut holder in holders {
+                holder.kill().await?;
+            }
+        }
+        Ok(())
+    }
+}

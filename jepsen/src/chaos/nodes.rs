@@ -1,0 +1,284 @@
+//! The processes of a cluster that the run has started, each with a clock and a disk of its own (`machine.c`).
+//!
+//! A node is named by its place, from 0. One that replaces it has the same place and address, and a new number.
+//! Callers: `run`, `nemesis`.
+//! Invariant: a signal goes only to a child that has not been waited for, so never to a stranger with its process id.
+
+use std::cell::{Cell, RefCell};
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use super::history::History;
+use super::network::Network;
+use super::run::Options;
+use super::{Fallible, PATIENCE, compile, execute, require, rest};
+use crate::cluster::{TOKEN, binary};
+
+/// `max_clock_leap` of these clusters: less than the default, so that a run of a minute can see it broken.
+pub(super) const CLOCK_LEAP_MS: i64 = 10_000;
+/// A short log, so that snapshots happen.
+const SETTINGS: &str = "[snapshot]\nlog_bytes = \"1MiB\"\ninterval = \"20s\"\nlog_tail_bytes = \"1MiB\"\n\
+    [store]\ncache_bytes = \"16MiB\"\nwrite_buffer_bytes = \"8MiB\"\n";
+/// A crowded machine keeps a leader with these.
+const SLOW_RAFT: &str =
+    "[raft]\nheartbeat = \"250ms\"\nelection_min = \"600ms\"\nelection_max = \"900ms\"\n";
+
+/// In the order of `machine.c`.
+#[derive(Clone, Copy)]
+pub(super) enum Dial {
+    LeapMs,
+    JumpMs,
+    DriftPercent,
+    DriftSinceMs,
+    SyncMs,
+    SyncFails,
+    Full,
+    Hits,
+}
+
+pub(super) struct Node {
+    pub(super) id: Cell<u64>,
+    pub(super) url: String,
+    pub(super) data: PathBuf,
+    pub(super) machine: PathBuf,
+    /// Something was done to this process after which it may stop by itself.
+    pub(super) is_excused: Cell<bool>,
+    /// Which side of an upgrade it plays from its next start.
+    pub(super) version: Cell<Option<&'static str>>,
+    config: PathBuf,
+    log: PathBuf,
+    dials: File,
+    child: RefCell<Option<Child>>,
+}
+
+impl Node {
+    pub(super) fn pid(&self) -> Option<u32> {
+        self.child.borrow().as_ref().map(Child::id)
+    }
+
+    pub(super) fn signal(&self, signal: Signal) -> Fallible {
+        if let Some(pid) = self.pid() {
+            kill(Pid::from_raw(pid.try_into()?), signal)?;
+        }
+        Ok(())
+    }
+
+    /// Sends the signal and waits for the end.
+    pub(super) async fn stop(&self, signal: Signal) -> Fallible {
+        self.signal(signal)?;
+        let Some(mut child) = self.child.take() else {
+            return Ok(());
+        };
+        let end = tokio::time::Instant::now() + PATIENCE;
+        while child.try_wait()?.is_none() {
+            if tokio::time::Instant::now() > end {
+                self.child.replace(Some(child));
+                return Err(format!("{} does not end after {signal}", self.url).into());
+            }
+            rest(20).await;
+        }
+        Ok(())
+    }
+
+    pub(super) fn turn(&self, dial: Dial, to: i64) -> Fallible {
+        Ok(self
+            .dials
+            .write_all_at(&to.to_ne_bytes(), dial as u64 * 8)?)
+    }
+
+    pub(super) fn read(&self, dial: Dial) -> Fallible<i64> {
+        let mut bytes = [0; 8];
+        self.dials.read_exact_at(&mut bytes, dial as u64 * 8)?;
+        Ok(i64::from_ne_bytes(bytes))
+    }
+
+    pub(super) fn log(&self) -> String {
+        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    pub(super) fn snapshots_received(&self) -> usize {
+        self.log().matches("receiving a snapshot").count()
+    }
+}
+
+pub(super) struct Nodes {
+    pub(super) all: Vec<Node>,
+    pub(super) network: Network,
+    settings: String,
+    scratch: TempDir,
+}
+
+impl Nodes {
+    /// Starts none yet. Configurations and logs go to `dir`.
+    pub(super) async fn prepare(options: &Options, dir: &Path) -> Fallible<Self> {
+        let scratch = tempfile::Builder::new()
+            .prefix("punctual-chaos-")
+            .tempdir()?;
+        let at = scratch.path();
+        compile(
+            include_str!("machine.c"),
+            &at.join("machine.so"),
+            &["-shared", "-fPIC", "-ldl"],
+        )
+        .await?;
+        fs::write(at.join("token"), TOKEN)?;
+        let network = Network::lay(options.nodes.into(), options.isolated, at).await?;
+        let (mut all, mut peers) = (Vec::new(), String::new());
+        for (place, id) in (1..=u64::from(options.nodes)).enumerate() {
+            let (machine, host) = (at.join(format!("machine-{id}")), network.host(place));
+            fs::create_dir(&machine)?;
+            let dials = File::create_new(machine.join("dials"))?;
+            dials.set_len(64)?;
+            let url = format!("http://{host}:17070");
+            let peer = network.connect(place, id, format!("{host}:17170")).await?;
+            peers += &format!("[[peers]]\nid = {id}\npeer_addr = {peer:?}\napi_url = {url:?}\n");
+            all.push(Node {
+                id: Cell::new(id),
+                url,
+                data: at.join(format!("data-{id}")),
+                machine,
+                is_excused: Cell::new(false),
+                version: Cell::new(None),
+                config: dir.join(format!("node-{id}.toml")),
+                log: dir.join(format!("node-{id}.log")),
+                dials,
+                child: RefCell::new(None),
+            });
+        }
+        let settings = format!(
+            "cluster_name = \"chaos\"\nadmin_token_file = {:?}\npeer_secret = {TOKEN:?}\nmax_clock_leap = \"{CLOCK_LEAP_MS}ms\"\n{SETTINGS}{}",
+            at.join("token"),
+            if options.timing { "" } else { SLOW_RAFT }
+        );
+        let nodes = Self {
+            all,
+            network,
+            settings,
+            scratch,
+        };
+        (0..nodes.all.len()).try_for_each(|place| nodes.configure(place, &peers))?;
+        Ok(nodes)
+    }
+
+    fn configure(&self, place: usize, peers: &str) -> Fallible {
+        let (node, host) = (&self.all[place], self.network.host(place));
+        let text = format!(
+            "node_id = {}\ndata_dir = {:?}\nlisten = \"{host}:17070\"\npeer_listen = \"{host}:17170\"\njoin = {}\n{}{peers}",
+            node.id.get(),
+            node.data,
+            peers.is_empty(),
+            self.settings
+        );
+        Ok(fs::write(&node.config, text)?)
+    }
+
+    /// Unless it runs.
+    pub(super) fn start(&self, place: usize) -> Fallible {
+        let node = &self.all[place];
+        if node.pid().is_some() {
+            return Ok(());
+        }
+        let log = File::options().create(true).append(true).open(&node.log)?;
+        let mut command = self.network.enter(place);
+        command.arg(format!(
+            "LD_PRELOAD={}/machine.so",
+            self.scratch.path().display()
+        ));
+        command
+            .arg(binary())
+            .args(["serve", "--config"])
+            .arg(&node.config);
+        if let Some(version) = node.version.get() {
+            command.args(["--rehearse-upgrade", version]);
+        }
+        // In a group of its own, so that Ctrl-C reaches only the harness.
+        command.env("CHAOS_MACHINE", &node.machine).process_group(0);
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        node.child.replace(Some(command.spawn()?));
+        node.is_excused.set(false);
+        Ok(())
+    }
+
+    /// Puts an empty node with a new number in this place; answers the request that adds it.
+    pub(super) async fn renew(&self, place: usize) -> Fallible<Value> {
+        let node = &self.all[place];
+        node.stop(Signal::SIGKILL).await?;
+        fs::remove_dir_all(&node.data)?;
+        // The last digit stays, so that people know it again.
+        let id = node.id.get() + 10;
+        node.id.set(id);
+        let listens = format!("{}:17170", self.network.host(place));
+        let peer = self.network.connect(place, id, listens).await?;
+        self.configure(place, "")?;
+        self.start(place)?;
+        Ok(json!({"node": id, "peer": peer, "api": node.url}))
+    }
+
+    /// Notes which nodes have stopped by themselves.
+    pub(super) fn reap(&self, history: &History) {
+        for (place, node) in self.all.iter().enumerate() {
+            let ended = node
+                .child
+                .borrow_mut()
+                .as_mut()
+                .and_then(|c| c.try_wait().ok()?);
+            if let Some(status) = ended {
+                node.child.take();
+                let exit = json!({
+                    "node": place + 1, "code": status.code(), "excused": node.is_excused.get(),
+                    "said": node.log().lines().last(),
+                });
+                history.note("", "exit", exit);
+            }
+        }
+    }
+
+    /// Stops all nodes, and has `store verify` compare each one's rows with those of the next.
+    pub(super) async fn verify(&self, history: &History) -> Fallible {
+        futures::future::try_join_all(self.all.iter().map(|n| n.stop(Signal::SIGTERM))).await?;
+        for (place, node) in self.all.iter().enumerate() {
+            let mut command = Command::new(binary());
+            command
+                .args(["store", "verify", "--data-dir"])
+                .arg(&node.data);
+            if let Some(next) = self.all.get(place + 1) {
+                command.arg("--peer").arg(&next.data);
+            }
+            // Only `serve` can play the next version.
+            let problem = match node.version.get() {
+                None => execute(&mut command).await.err().map(|e| e.to_string()),
+                Some(_) => None,
+            };
+            let snapshots = node.snapshots_received();
+            history.note(
+                "",
+                "verify",
+                json!({"node": place + 1, "problem": problem, "snapshots": snapshots}),
+            );
+        }
+        Ok(())
+    }
+
+    /// Ends processes and namespaces, and removes the data.
+    pub(super) async fn remove(self) -> Fallible {
+        for node in &self.all {
+            node.stop(Signal::SIGKILL).await?;
+        }
+        self.network.remove().await?;
+        let path = self.scratch.path().to_owned();
+        self.scratch.close()?;
+        require(!path.exists(), "the nodes' data is still there")
+    }
+}

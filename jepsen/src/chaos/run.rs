@@ -1,0 +1,463 @@
+//! One run: start, faults, healing, draining, final reads, clean-up, verdict.
+//!
+//! Callers: the `chaos` binary.
+//! Invariant: the clean-up is tried whatever happened before, and only a run that got through it has the note `end`.
+
+use std::cell::Cell;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use futures::future::{join_all, try_join_all};
+use serde_json::json;
+use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use super::check::{self, Verdict};
+use super::client::{Request, Servers};
+use super::history::{self, History, MS};
+use super::nemesis::{self, Nemesis, name};
+use super::nodes::{CLOCK_LEAP_MS, Nodes};
+use super::workloads::{Stage, Workload};
+use super::{Fallible, Fields, edn, execute, insist, report, require, rest, soak};
+use crate::cluster::{TOKEN, binary};
+
+/// Seconds, or a number with `s`, `m` or `h`.
+///
+/// # Errors
+/// What is wanted instead.
+pub fn seconds(text: &str) -> Result<i64, &'static str> {
+    let mut units = [("h", 3600), ("m", 60), ("s", 1), ("", 1)].into_iter();
+    let found = units.find_map(|(unit, size)| {
+        Some(i64::from(text.strip_suffix(unit)?.parse::<u16>().ok()?) * size)
+    });
+    found.ok_or("write a time such as 60s, 10m or 2h")
+}
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// What clients do; several with commas, side by side
+    #[arg(long, value_delimiter = ',', default_value = "targets,lease,register")]
+    pub workload: Vec<Workload>,
+    /// What goes wrong; several with commas
+    #[arg(long, value_delimiter = ',', default_value = "all")]
+    pub nemesis: Vec<Nemesis>,
+    /// How long there are faults
+    #[arg(long, default_value = "60s", value_parser = seconds)]
+    pub time: i64,
+    /// Decides the faults and the clients' choices
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    /// Size of the cluster that is started
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
+    pub nodes: u8,
+    /// Use the running cluster with these nodes instead, with the admin token in PUNCTUAL_TOKEN
+    #[arg(long, value_delimiter = ',', value_name = "URL", conflicts_with_all = ["nodes", "proxy"])]
+    pub servers: Vec<String>,
+    /// Shell command that breaks node $NODE (1, 2, …) at $NODE_URL
+    #[arg(long, requires = "heal", value_name = "COMMAND")]
+    pub r#break: Option<String>,
+    /// Shell command that undoes it
+    #[arg(long, requires = "break", value_name = "COMMAND")]
+    pub heal: Option<String>,
+    /// Multiplies the clients' rates
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i64).range(1..=100))]
+    pub speed: i64,
+    /// Also judge lateness, availability and the time to recover; needs an idle machine
+    #[arg(long)]
+    pub timing: bool,
+    /// Put the nodes behind a proxy even where network namespaces are allowed
+    #[arg(long)]
+    pub proxy: bool,
+    /// A new directory for history, logs and report [default: one in target/chaos]
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    pub isolated: bool,
+}
+
+pub(super) fn names(of: &[impl ValueEnum]) -> String {
+    of.iter().map(name).collect::<Vec<_>>().join(",")
+}
+
+impl Options {
+    pub(super) fn workloads(&self) -> Vec<Workload> {
+        let has_all = self.workload.contains(&Workload::All);
+        let is_plain = |w: &Workload| {
+            w.nemesis().is_none() && (self.servers.is_empty() || *w != Workload::Feed)
+        };
+        let is_wanted = |w: &Workload| self.workload.contains(w) || (has_all && is_plain(w));
+        Workload::each().into_iter().filter(is_wanted).collect()
+    }
+
+    /// Those without which a workload would be vacuous.
+    fn implied(&self) -> Vec<Nemesis> {
+        self.workloads()
+            .iter()
+            .filter_map(|w| w.nemesis())
+            .collect()
+    }
+
+    pub(super) fn nemeses(&self) -> Vec<Nemesis> {
+        let mut all = [self.nemesis.clone(), self.implied()].concat();
+        if all.contains(&Nemesis::All) {
+            let is_possible = |n: &Nemesis| self.servers.is_empty() || !n.needs_machines();
+            all.extend(Nemesis::ordinary().into_iter().filter(is_possible));
+        }
+        all.extend(self.heal.as_ref().map(|_| Nemesis::Command));
+        all.retain(|nemesis| *nemesis > Nemesis::None);
+        all.sort();
+        all.dedup();
+        all
+    }
+
+    fn replay(&self) -> String {
+        let (workload, nemesis) = (names(&self.workload), names(&self.nemesis));
+        let mut line = format!(
+            "scripts/chaos --workload {workload} --nemesis {nemesis} --time {}s --seed {}",
+            self.time, self.seed
+        );
+        let quoted = |text: &Option<String>| text.as_deref().unwrap_or("").replace('\'', r"'\''");
+        for (is_given, words) in [
+            (self.nodes != 3, format!(" --nodes {}", self.nodes)),
+            (self.speed != 1, format!(" --speed {}", self.speed)),
+            (
+                !self.servers.is_empty(),
+                format!(" --servers {}", self.servers.join(",")),
+            ),
+            (
+                self.heal.is_some(),
+                format!(
+                    " --break '{}' --heal '{}'",
+                    quoted(&self.r#break),
+                    quoted(&self.heal)
+                ),
+            ),
+            (self.timing, " --timing".to_owned()),
+            (self.proxy, " --proxy".to_owned()),
+        ] {
+            line.extend(is_given.then_some(words));
+        }
+        line
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Faults,
+    /// Clients go on until each workload has seen what it is there for.
+    Healing,
+    /// Only workers go on, and behave.
+    Draining,
+    Over,
+}
+
+pub(super) struct Run {
+    pub(super) options: Options,
+    pub(super) history: History,
+    pub(super) servers: Servers,
+    /// `None` with `--servers`.
+    pub(super) nodes: Option<Nodes>,
+    /// The place of the node that was last seen in office.
+    pub(super) leader: Cell<usize>,
+    /// While workers are to misbehave: how often they have.
+    pub(super) mischief: Cell<Option<u32>>,
+    /// The wall clock at time 0 of the history.
+    pub(super) epoch_ms: i64,
+    phase: watch::Sender<Phase>,
+    processes: Cell<i64>,
+}
+
+impl Run {
+    pub(super) fn phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.phase() == Phase::Over
+    }
+
+    fn enter(&self, phase: Phase) {
+        self.phase.send_replace(phase.max(self.phase()));
+    }
+
+    pub(super) async fn end_of(&self, phase: Phase) {
+        let _never_closed = self
+            .phase
+            .subscribe()
+            .wait_for(|now| *now > phase)
+            .await
+            .is_ok();
+    }
+
+    pub(super) async fn rest_during(&self, phase: Phase, ms: i64) {
+        tokio::select! { () = rest(ms) => {}, () = self.end_of(phase) => {} }
+    }
+
+    pub(super) fn next_process(&self) -> i64 {
+        self.processes.replace(self.processes.get() + 1)
+    }
+
+    pub(super) fn wall_ms(&self) -> i64 {
+        self.epoch_ms + self.history.now() / MS
+    }
+
+    #[allow(clippy::print_stderr, reason = "progress for whoever watches")]
+    pub(super) fn say(&self, what: &str) {
+        eprintln!("{:>4} s  {what}", self.history.now() / MS / 1000);
+    }
+
+    fn trouble(&self, result: Fallible) {
+        if let Err(error) = result {
+            self.history
+                .note("", "trouble", json!({"problem": error.to_string()}));
+            self.enter(Phase::Healing);
+        }
+    }
+
+    /// Starts the nodes that are down, and waits until each has served a linearizable read.
+    pub(super) async fn settle(&self) -> Fallible {
+        let serves = async |place| {
+            if let Some(nodes) = &self.nodes {
+                (0..nodes.all.len()).try_for_each(|place| nodes.start(place))?;
+            }
+            self.servers
+                .at(place, &Request::get("/v1/queues?page_size=1"))
+                .await
+        };
+        for place in 0..self.servers.urls.len() {
+            insist("a node that serves", async || serves(place).await).await?;
+        }
+        Ok(())
+    }
+
+    /// Notes once a second what a node says of itself.
+    async fn observe(&self, place: usize) {
+        let request = Request::get("/v1/cluster?consistency=stale");
+        while !self.is_over() {
+            if let Some(nodes) = &self.nodes {
+                nodes.reap(&self.history);
+            }
+            if let Ok(mut view) = self.servers.at(place, &request).await {
+                if view["in_office"] == true {
+                    self.leader.set(place);
+                }
+                view["place"] = (place + 1).into();
+                self.history.note("", "view", view);
+            }
+            let before = self.history.now();
+            self.rest_during(Phase::Draining, 1000).await;
+            let late_ms = (self.history.now() - before) / MS - 1000;
+            if place == 0 && late_ms > 100 {
+                self.history
+                    .note("", "starved", json!({"late_ms": late_ms}));
+            }
+        }
+    }
+
+    async fn faults(&self) -> Fallible {
+        let (mut interrupt, mut terminate) = (
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::terminate())?,
+        );
+        let timer = async {
+            tokio::select! {
+                () = self.rest_during(Phase::Faults, self.options.time * 1000) => {}
+                _ = interrupt.recv() => self.say("interrupted: healing first"),
+                _ = terminate.recv() => self.say("interrupted: healing first"),
+            }
+            self.enter(Phase::Healing);
+        };
+        let lane = async |is_network| {
+            self.trouble(nemesis::lane(self, is_network, self.options.implied()).await)
+        };
+        let since = self.history.now();
+        self.servers.timeout.set(Duration::from_secs(4));
+        tokio::join!(timer, lane(false), lane(true));
+        self.servers.timeout.set(Servers::CALM);
+        self.history.note("", "healed", json!({"since": since}));
+        Ok(())
+    }
+
+    async fn recover(&self, stages: &[Stage<'_>]) -> Fallible {
+        self.say("healed; draining");
+        self.settle().await?;
+        self.history.note("", "serving", json!({}));
+        let is_shown = || {
+            stages
+                .iter()
+                .all(|s| s.workload.missing(self.history.so_far().iter()).is_empty())
+        };
+        let _judged_as_vacuous = insist("", async || require(is_shown(), "")).await;
+        self.enter(Phase::Draining);
+        try_join_all(stages.iter().map(Stage::finish)).await?;
+        Ok(())
+    }
+
+    async fn conduct(&self, stages: &[Stage<'_>]) -> Fallible {
+        self.settle().await?;
+        try_join_all(stages.iter().map(Stage::prepare)).await?;
+        let direct = async {
+            self.trouble(self.faults().await);
+            let problem = self.recover(stages).await.err().map(|e| e.to_string());
+            self.history
+                .note("", "recovery", json!({"problem": problem}));
+            self.enter(Phase::Over);
+        };
+        tokio::join!(direct, join_all(stages.iter().map(Stage::play)));
+        Ok(())
+    }
+
+    async fn perform(&self) {
+        let workloads = self.options.workloads().into_iter();
+        let stages: Vec<_> = workloads
+            .map(|workload| Stage::new(self, workload))
+            .collect();
+        let conduct = async {
+            self.trouble(self.conduct(&stages).await);
+            self.enter(Phase::Over);
+        };
+        tokio::join!(
+            conduct,
+            join_all((0..self.servers.urls.len()).map(|place| self.observe(place)))
+        );
+        match &self.nodes {
+            Some(nodes) => self.trouble(nodes.verify(&self.history).await),
+            None => self.trouble(
+                try_join_all(stages.iter().map(Stage::remove))
+                    .await
+                    .map(drop),
+            ),
+        }
+    }
+}
+
+/// A name for a new directory of results.
+pub(super) fn fresh_dir() -> PathBuf {
+    let now = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S");
+    PathBuf::from(format!("target/chaos/{now}-{}", std::process::id()))
+}
+
+async fn cluster(options: &Options, dir: &Path) -> Fallible<(Servers, Option<Nodes>)> {
+    let nemeses = options.nemeses();
+    if options.servers.is_empty() {
+        let found = execute(Command::new(binary()).arg("--version")).await;
+        found.map_err(|e| format!("{e} (build it, or set PUNCTUAL_BIN)"))?;
+        let nodes = Nodes::prepare(options, dir).await?;
+        for node in &nodes.all {
+            node.version
+                .set(nemeses.contains(&Nemesis::Upgrade).then_some("before"));
+        }
+        let urls = nodes.all.iter().map(|node| node.url.clone()).collect();
+        return Ok((Servers::new(urls, Some(TOKEN.to_owned()))?, Some(nodes)));
+    }
+    if let Some(nemesis) = nemeses.iter().find(|nemesis| nemesis.needs_machines()) {
+        let fix = "with --servers use transfer, workers, or --break and --heal";
+        return Err(format!(
+            "the nemesis {} needs the nodes' machines: {fix}",
+            name(nemesis)
+        )
+        .into());
+    }
+    let token = std::env::var_os("PUNCTUAL_TOKEN").and_then(|token| token.into_string().ok());
+    let urls = options
+        .servers
+        .iter()
+        .map(|url| url.trim_end_matches('/').to_owned());
+    let servers = Servers::new(urls.collect(), token)?;
+    for place in 0..servers.urls.len() {
+        servers.at(place, &Request::get("/v1/cluster")).await?;
+    }
+    Ok((servers, None))
+}
+
+/// Answers the verdict, and the text that explains it.
+///
+/// # Errors
+/// When the run cannot begin, or its files cannot be written.
+pub async fn run(options: Options) -> Fallible<(Verdict, String)> {
+    let dir = options.out.clone().unwrap_or_else(fresh_dir);
+    fs::create_dir_all(&dir)?;
+    require(
+        fs::read_dir(&dir)?.next().is_none(),
+        "--out: the directory is not empty",
+    )?;
+    let (servers, nodes) = cluster(&options, &dir).await?;
+    let has_wrong_clocks = options
+        .nemeses()
+        .iter()
+        .any(|n| matches!(n, Nemesis::ClockJump | Nemesis::ClockDrift));
+    // How far the cluster's time may be from the harness's: `max_clock_leap` and `max_clock_skew`, or only the latter.
+    let skew_ms = 500
+        + if nodes.is_none() {
+            60_000
+        } else {
+            CLOCK_LEAP_MS * i64::from(has_wrong_clocks)
+        };
+    let network = match (&nodes, options.isolated) {
+        (None, _) => "their own network",
+        (_, true) => "network namespaces",
+        (_, false) => "a proxy",
+    };
+    let history = History::create(&dir)?;
+    let epoch_ms = jiff::Timestamp::now().as_millisecond() - history.now() / MS;
+    let setting = json!({
+        "command": options.replay(), "workloads": names(&options.workloads()), "nodes": servers.urls.len(),
+        "network": network, "epoch_ms": epoch_ms, "skew_ms": skew_ms, "timing": options.timing,
+    });
+    let mut run = Run {
+        options,
+        history,
+        servers,
+        nodes,
+        epoch_ms,
+        leader: Cell::new(0),
+        mischief: Cell::new(None),
+        phase: watch::channel(Phase::Faults).0,
+        processes: Cell::new(0),
+    };
+    run.say(&format!(
+        "{} nodes with {network}; workloads: {}",
+        setting["nodes"],
+        setting.text("workloads")
+    ));
+    run.history.note("", "setting", setting);
+    Box::pin(run.perform()).await;
+    if let Some(nodes) = run.nodes.take() {
+        run.trouble(
+            nodes
+                .remove()
+                .await
+                .map_err(|e| format!("clean-up: {e}").into()),
+        );
+    }
+    require(
+        !run.history.is_torn.get(),
+        "the history could not be written",
+    )?;
+    run.history.note("", "end", json!({}));
+    judge(&dir)
+}
+
+/// Checks the history in `dir`, and writes report, summary and EDN beside it.
+///
+/// # Errors
+/// When files cannot be read or written.
+pub fn judge(dir: &Path) -> Fallible<(Verdict, String)> {
+    let calls = history::load(dir)?;
+    let facts = check::Facts::of(&calls, None);
+    let rows = check::all(&calls);
+    let summary = soak::summary(&facts, &rows);
+    edn::export(&calls, dir)?;
+    fs::write(dir.join("summary.json"), format!("{summary}\n"))?;
+    let page = std::path::absolute(dir.join("report.html"))?;
+    fs::write(&page, report::page(&calls, &rows, &summary))?;
+    let text = format!(
+        "{}report: {}",
+        report::text(&rows, &summary),
+        page.display()
+    );
+    Ok((check::verdict(&rows), text))
+}

@@ -1,0 +1,265 @@
+//! Many runs side by side, each a process of its own: the six of CI, or a soak with a ledger.
+//!
+//! Callers: the `chaos` binary.
+//! Invariant: every run that a soak starts gets a line in the ledger, whatever its verdict.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use futures::StreamExt;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::check::{self, Facts, Row, Verdict, grouped};
+use super::dice::Dice;
+use super::history::MS;
+use super::nemesis::Nemesis;
+use super::run::{fresh_dir, names, seconds};
+use super::workloads::Workload;
+use super::{Fallible, Fields, require};
+
+/// Every workload but `plans`, which needs more processor than six runs leave, and every nemesis but the user's command.
+const CI: [&str; 6] = [
+    "--workload register,set,audit --nemesis partition,one-way,bridge,ring,pause,kill --nodes 5",
+    "--workload lease,races --nemesis pause,starve,clock-jump,clock-drift,workers,flap,delay,loss",
+    "--workload queue,idempotency,feed --nemesis power-cut,disk-full,disk-slow,disk-fail,disk-corrupt",
+    "--workload failover,limits,retries --nemesis membership,snapshot,descriptors,transfer",
+    "--workload upgrade,targets,noisy --nemesis restart,partition,delay --proxy",
+    "--workload misfire --nemesis outage",
+];
+
+/// The numbers of a summary, with their words.
+pub(super) const COUNTS: [(&str, &str); 8] = [
+    ("seconds", "seconds of chaos"),
+    ("installed", "faults"),
+    ("elections", "elections"),
+    ("calls", "calls"),
+    ("unknown", "unknown outcomes"),
+    ("completed", "executions completed"),
+    ("refused", "stale tokens refused"),
+    ("snapshots", "snapshots sent"),
+];
+
+#[derive(Debug, Args)]
+pub struct Soak {
+    /// How many runs
+    #[arg(long, default_value_t = 60)]
+    runs: u64,
+    /// How long each has faults
+    #[arg(long, default_value = "2m", value_parser = seconds)]
+    time: i64,
+    /// The seed of the first; a run's seed also chooses its workloads, nemeses and nodes
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Workloads to leave out, such as those that the binary is too old for
+    #[arg(long, value_delimiter = ',', hide_possible_values = true)]
+    without: Vec<Workload>,
+    /// How many run side by side
+    #[arg(long, default_value_t = 4)]
+    jobs: usize,
+    /// Gets a line for each run
+    #[arg(long, default_value = "jepsen/ledger.jsonl")]
+    ledger: PathBuf,
+    /// What the ledger calls the binary, such as its commit
+    #[arg(long)]
+    build: Option<String>,
+}
+
+pub(super) fn summary(facts: &Facts, rows: &[Row]) -> Value {
+    let installed = grouped(facts.faults().filter(|fault| fault.is_ok()), |fault| {
+        fault.f.as_str()
+    });
+    let faults: BTreeMap<_, _> = installed
+        .iter()
+        .map(|(name, all)| (name, all.len()))
+        .collect();
+    let failed: Vec<_> = rows
+        .iter()
+        .filter(|row| row.verdict != Verdict::Valid)
+        .map(|row| row.id)
+        .collect();
+    json!({
+        "command": facts.setting["command"], "verdict": check::verdict(rows).name(), "failed": failed,
+        "seconds": facts.ok("healed").map(|note| (note.end - note.value.int("since")) / MS / 1000).sum::<i64>(),
+        "installed": faults.values().sum::<usize>(), "faults": faults, "elections": facts.elections(),
+        "calls": facts.of_clients().count(),
+        "unknown": facts.of_clients().filter(|call| call.outcome.name() == "info").count(),
+        "completed": facts.ok("run").filter(|run| run.value["accepted"] == true).count(),
+        "refused": facts.of_clients().filter(|call| call.result()["status"] == "lease_lost").count(),
+        "snapshots": facts.ok("verify").map(|note| note.value.int("snapshots")).sum::<i64>(),
+    })
+}
+
+pub(super) fn counts(summaries: &[Value]) -> String {
+    let sum = |field| summaries.iter().map(|one| one.int(field)).sum::<i64>();
+    COUNTS
+        .map(|(field, words)| format!("{} {words}", sum(field)))
+        .join(", ")
+}
+
+fn totals(summaries: &[Value]) -> (Verdict, String) {
+    let count = |verdict: Verdict| {
+        summaries
+            .iter()
+            .filter(|one| one["verdict"] == verdict.name())
+            .count()
+    };
+    let verdicts = [Verdict::Valid, Verdict::Unknown, Verdict::Invalid];
+    let mut faults: BTreeMap<&str, i64> = BTreeMap::new();
+    for (name, count) in summaries
+        .iter()
+        .filter_map(|one| one["faults"].as_object())
+        .flatten()
+    {
+        *faults.entry(name).or_default() += count.as_i64().unwrap_or(0);
+    }
+    let faults: Vec<_> = faults
+        .iter()
+        .map(|(name, count)| format!("{count} {name}"))
+        .collect();
+    let each = verdicts
+        .map(|verdict| format!("{} {}", count(verdict), verdict.name()))
+        .join(", ");
+    let worst = verdicts.into_iter().rfind(|verdict| count(*verdict) > 0);
+    let text = format!(
+        "{} runs: {each}\n{}\nfaults: {}",
+        summaries.len(),
+        counts(summaries),
+        faults.join(", ")
+    );
+    (worst.unwrap_or(Verdict::Unknown), text)
+}
+
+/// # Errors
+/// When it cannot be read.
+pub fn ledger(path: &Path) -> Fallible<(Verdict, String)> {
+    let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    Ok(totals(
+        &text
+            .lines()
+            .map(str::parse)
+            .collect::<Result<Vec<_>, _>>()?,
+    ))
+}
+
+/// Answers its summary.
+#[allow(clippy::print_stderr, reason = "progress for whoever watches")]
+async fn launch(words: String, dir: PathBuf) -> Fallible<Value> {
+    let mut command = Command::new(std::env::current_exe()?);
+    let ended = command
+        .args(words.split(' '))
+        .arg("--out")
+        .arg(&dir)
+        .output()
+        .await?;
+    let summary = fs::read_to_string(dir.join("summary.json"))
+        .ok()
+        .and_then(|text| text.parse().ok());
+    let summary = summary.unwrap_or_else(
+        || json!({"command": format!("scripts/chaos {words}"), "verdict": "unknown"}),
+    );
+    eprintln!("{:<8} {}", summary.text("verdict"), summary.text("command"));
+    if !ended.status.success() {
+        eprintln!(
+            "{}",
+            String::from_utf8_lossy(&[ended.stderr, ended.stdout].concat())
+        );
+    }
+    Ok(summary)
+}
+
+/// # Errors
+/// When a run cannot be started.
+pub async fn ci() -> Fallible<(Verdict, String)> {
+    let dir = fresh_dir();
+    let runs = CI
+        .iter()
+        .zip(1..)
+        .map(|(words, n)| launch(format!("{words} --seed {n}"), dir.join(n.to_string())));
+    Ok(totals(&futures::future::try_join_all(runs).await?))
+}
+
+/// Few nemeses at a time meet each other more often than all would. The first workload goes round.
+fn drawn(seed: u64, mut others: Vec<Workload>) -> String {
+    let mut dice = Dice::new(seed, "soak");
+    let mut workloads = vec![others.remove(usize::try_from(seed).unwrap_or(0) % others.len())];
+    others.retain(|workload| workload.nemesis().is_none());
+    // Only alone do its clocks leap.
+    if workloads[0] != Workload::Misfire {
+        workloads.extend(dice.shuffled(others).iter().take(2));
+    }
+    let nemeses = &dice.shuffled(Nemesis::ordinary())[..6];
+    let nodes = if nemeses.contains(&Nemesis::Ring) {
+        5
+    } else {
+        3
+    };
+    let proxy = if dice.below(6) == 0 { " --proxy" } else { "" };
+    format!(
+        "--workload {} --nemesis {} --seed {seed} --nodes {nodes}{proxy}",
+        names(&workloads),
+        names(nemeses)
+    )
+}
+
+/// # Errors
+/// When a run cannot be started, or the ledger not be written.
+pub async fn soak(options: &Soak) -> Fallible<(Verdict, String)> {
+    let mut workloads = Workload::each();
+    workloads.retain(|workload| !options.without.contains(workload));
+    require(!workloads.is_empty(), "--without leaves no workload")?;
+    let mut ledger = File::options()
+        .create(true)
+        .append(true)
+        .open(&options.ledger)?;
+    let (dir, mut summaries) = (fresh_dir(), Vec::new());
+    let one = |seed| {
+        launch(
+            format!("{} --time {}", drawn(seed, workloads.clone()), options.time),
+            dir.join(format!("{seed}")),
+        )
+    };
+    let seeds = options.seed..options.seed.saturating_add(options.runs);
+    let mut runs = futures::stream::iter(seeds.map(one)).buffer_unordered(options.jobs.max(1));
+    while let Some(summary) = runs.next().await {
+        let mut summary = summary?;
+        summary["build"] = json!(options.build);
+        ledger.write_all(format!("{summary}\n").as_bytes())?;
+        summaries.push(summary);
+    }
+    let (verdict, text) = totals(&summaries);
+    Ok((verdict, format!("{text}\nreports: {}", dir.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ci_a_soak_and_the_guide_have_every_workload_and_nemesis() {
+        let all = format!(
+            "{},{}",
+            names(&Workload::each()),
+            names(&Nemesis::ordinary())
+        );
+        let soak: Vec<_> = (1..=60).map(|seed| drawn(seed, Workload::each())).collect();
+        let guide =
+            fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/chaos.md")).unwrap();
+        for text in [
+            CI.join(" ")
+                .replace("failover", "failover,kill-at-due,plans"),
+            soak.join(" "),
+            guide,
+        ] {
+            for name in all.split(',') {
+                assert!(
+                    text.split([' ', ',', '`']).any(|word| word == name),
+                    "{name}"
+                );
+            }
+        }
+    }
+}

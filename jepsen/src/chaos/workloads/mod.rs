@@ -1,0 +1,166 @@
+//! What clients do. Each workload has a tenant and a queue of its own, so several run side by side.
+//!
+//! Callers: `run`.
+//! Invariants:
+//! 1. What a client does in its nth turn is drawn from the seed alone. Answers only fill in revisions, cursors and ids.
+//! 2. Everything written has a value of its own, so that a checker can tell where it came from.
+
+mod stage;
+mod turns;
+mod worker;
+
+use clap::ValueEnum;
+
+pub(super) use self::stage::Stage;
+use super::Fields;
+use super::history::Call;
+use super::nemesis::{Nemesis, name};
+
+/// The comments are what `--help` shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Workload {
+    /// Every workload that brings no nemesis of its own
+    All,
+    /// Read, write and compare-and-set on schedules
+    Register,
+    /// Schedules are added and listed
+    Set,
+    /// Schedules fire every 1, 2 and 3 seconds; each time must run once
+    Targets,
+    /// Executions, some delayed or dependent, are submitted and drained to the last
+    Queue,
+    /// Workers stall beyond their leases and write to a fenced resource
+    Lease,
+    /// Clients race with the same idempotency keys
+    Idempotency,
+    /// More work than a quota, a rate and two concurrency limits allow
+    Limits,
+    /// Cancels race with workers, pauses with due times
+    Races,
+    /// Executions fail, back off, become dead letters and are replayed
+    Retries,
+    /// The audit log is read page by page from changing nodes
+    Audit,
+    /// A consumer follows the change feed from node to node
+    Feed,
+    /// One tenant floods a queue that another one shares
+    Noisy,
+    /// Targets, with the nemesis kill-at-due
+    Failover,
+    /// Plans change 120 schedules, again and again, with the nemesis kill-at-due
+    Plans,
+    /// A schedule for each misfire policy, with the nemesis outage
+    Misfire,
+    /// Targets and a field of the next version, with the nemesis upgrade
+    Upgrade,
+}
+
+/// Something that must have happened, or the run has not tested what it is for.
+type Need = (&'static str, fn(&Call) -> bool);
+
+const RAN: Need = ("a completed run", |c| {
+    c.did("run") && c.value["accepted"] == true
+});
+
+impl Workload {
+    pub(super) fn each() -> Vec<Self> {
+        Self::value_variants()[1..].to_vec()
+    }
+
+    pub(super) const fn nemesis(self) -> Option<Nemesis> {
+        match self {
+            Self::Failover | Self::Plans => Some(Nemesis::KillAtDue),
+            Self::Misfire => Some(Nemesis::Outage),
+            Self::Upgrade => Some(Nemesis::Upgrade),
+            _ => None,
+        }
+    }
+
+    /// Clients, the mean pause between two turns of one in milliseconds, and workers.
+    const fn cast(self) -> (usize, i64, usize) {
+        match self {
+            Self::Register => (5, 500, 0),
+            Self::Set | Self::Audit => (3, 900, 0),
+            Self::All | Self::Targets | Self::Failover | Self::Misfire => (0, 0, 3),
+            Self::Plans => (1, 700, 0),
+            Self::Queue | Self::Races | Self::Feed => (3, 900, 3),
+            Self::Lease | Self::Retries => (2, 1600, 4),
+            Self::Idempotency => (4, 700, 1),
+            Self::Limits => (3, 600, 4),
+            Self::Noisy | Self::Upgrade => (2, 1500, 2),
+        }
+    }
+
+    fn needs(self) -> &'static [Need] {
+        match self {
+            Self::Register => &[
+                ("a compare-and-set that won", |c| c.did("cas")),
+                ("a compare-and-set that lost", |c| {
+                    c.error.starts_with("412")
+                }),
+                ("a read of a value", |c| {
+                    c.did("read") && !c.answer.is_null()
+                }),
+            ],
+            Self::Set => &[("a list with schedules", |c| {
+                c.did("list") && !c.answer.list("items").is_empty()
+            })],
+            Self::Audit => &[("several pages of records", |c| {
+                c.did("audit") && c.answer.list("items").len() > turns::PAGE
+            })],
+            Self::Feed => &[
+                RAN,
+                ("events", |c| {
+                    c.did("poll") && !c.answer.list("events").is_empty()
+                }),
+            ],
+            Self::Plans => &[("an applied plan", |c| c.did("inspect"))],
+            Self::Lease => &[
+                RAN,
+                ("a stale token refused by the cluster", |c| {
+                    c.result()["status"] == "lease_lost"
+                }),
+                ("a stale token refused by the resource", |c| {
+                    c.did("fence") && c.value["accepted"] == false
+                }),
+            ],
+            Self::Idempotency => &[
+                RAN,
+                ("a key used with another body", |c| {
+                    c.error.ends_with("idempotency_conflict")
+                }),
+            ],
+            Self::Limits => &[
+                RAN,
+                ("a refusal by the quota", |c| {
+                    c.error.ends_with("quota_exceeded")
+                }),
+            ],
+            Self::Races => &[
+                RAN,
+                ("a resume", |c| c.did("resume")),
+                ("a cancel in time", |c| {
+                    c.did("cancel") && c.answer["outcome"] != "already_final"
+                }),
+            ],
+            Self::Retries => &[RAN, ("a replayed dead letter", |c| c.did("replay"))],
+            Self::Noisy => &[
+                RAN,
+                ("a flood", |c| c.did("flood")),
+                ("work of the other tenant", |c| c.did("submit")),
+            ],
+            Self::Misfire => &[RAN, ("a time made up", |c| c.value["cause"] == "catch_up")],
+            Self::Upgrade => &[RAN, ("the new field accepted", |c| c.did("use-new"))],
+            Self::All | Self::Targets | Self::Queue | Self::Failover => &[RAN],
+        }
+    }
+
+    /// What it needs to have seen and has not.
+    pub(super) fn missing<'a>(self, calls: impl Iterator<Item = &'a Call>) -> Vec<&'static str> {
+        let (mut needs, name) = (self.needs().to_vec(), name(&self));
+        for call in calls.filter(|call| call.workload == name) {
+            needs.retain(|(_, is_met)| !is_met(call));
+        }
+        needs.iter().map(|need| need.0).collect()
+    }
+}

@@ -1,0 +1,300 @@
+//! A workload from beginning to end: its objects, its clients and workers, and what every node holds afterwards.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use super::Workload;
+use crate::chaos::check::{BACKOFF_MAX_MS, BACKOFF_MS, MISFIRE_THRESHOLD_MS, is_final};
+use crate::chaos::client::Request;
+use crate::chaos::nemesis::name;
+use crate::chaos::run::{Phase, Run};
+use crate::chaos::{Fallible, Fields, insist, require};
+
+pub(in crate::chaos) struct Stage<'a> {
+    pub(super) run: &'a Run,
+    pub(in crate::chaos) workload: Workload,
+    pub(super) name: String,
+    /// Also the name of its tenant.
+    pub(super) queue: String,
+    /// The path of its tenant.
+    pub(super) home: String,
+    /// Turns of all its clients so far. Keys move on with it, so that clients meet however long each was held up.
+    pub(super) turns: Cell<i64>,
+    /// Where the change feed stood before anything was submitted.
+    feed_start: RefCell<String>,
+    /// The fenced resource: the highest token that it has seen of each execution.
+    pub(super) fence: RefCell<BTreeMap<String, i64>>,
+}
+
+pub(super) fn retry(max_attempts: i64) -> Value {
+    json!({
+        "max_attempts": max_attempts, "max_lease_losses": 1000, "multiplier": 2, "jitter": 0.2,
+        "initial_backoff": format!("{BACKOFF_MS}ms"), "max_backoff": format!("{BACKOFF_MAX_MS}ms"),
+    })
+}
+
+impl<'a> Stage<'a> {
+    pub(in crate::chaos) fn new(run: &'a Run, workload: Workload) -> Self {
+        let name = name(&workload);
+        let queue = format!("chaos-{:x}-{name}", run.epoch_ms);
+        let home = format!("/v1/tenants/{queue}");
+        Self {
+            run,
+            workload,
+            name,
+            queue,
+            home,
+            turns: Cell::new(0),
+            fence: RefCell::default(),
+            feed_start: RefCell::default(),
+        }
+    }
+
+    /// Those that fire: name, period in seconds, and how many times of a gap the misfire policy of that name runs.
+    const fn schedules(&self) -> &'static [(&'static str, i64, Option<i64>)] {
+        match self.workload {
+            Workload::Targets | Workload::Failover | Workload::Upgrade => &[
+                ("every-1s", 1, None),
+                ("every-2s", 2, None),
+                ("cron-3s", 3, None),
+            ],
+            Workload::Races => &[("paused", 1, None)],
+            Workload::Misfire => &[
+                ("skip", 1, Some(0)),
+                ("fire_latest", 1, Some(1)),
+                ("fire_all", 1, Some(2)),
+            ],
+            _ => &[],
+        }
+    }
+
+    fn homes(&self) -> Vec<String> {
+        let loud = (self.workload == Workload::Noisy).then(|| format!("{}-loud", self.home));
+        [self.home.clone()].into_iter().chain(loud).collect()
+    }
+
+    pub(in crate::chaos) async fn prepare(&self) -> Fallible {
+        let put =
+            async |path: String, body| self.run.servers.surely(&Request::put(path, body)).await;
+        let note = |f, value| self.run.history.note(&self.name, f, value);
+        let (tenant, queue) = match self.workload {
+            Workload::Limits => (
+                json!({"open_executions_max": 8}),
+                json!({"max_leased": 2, "rate": {"count": 4, "per": "1s"}}),
+            ),
+            Workload::Noisy => (json!({"open_executions_max": 40}), json!({})),
+            // Clocks leap by more than the default.
+            Workload::Misfire => (json!({}), json!({"retention": {"succeeded": "30d"}})),
+            _ => (json!({}), json!({})),
+        };
+        for home in self.homes() {
+            put(home, tenant.clone()).await?;
+        }
+        put(format!("/v1/queues/{}", self.queue), queue).await?;
+        if self.workload == Workload::Limits {
+            put(
+                format!("{}/keys/narrow", self.home),
+                json!({"max_leased": 1}),
+            )
+            .await?;
+            note(
+                "limits",
+                json!({"open": 8, "queue": 2, "key": 1, "grant_every_ms": 250}),
+            );
+        }
+        if self.workload == Workload::Feed {
+            // It costs every tenant, so in another's cluster its owner decides.
+            if self.run.nodes.is_some() {
+                put("/v1/feed".to_owned(), json!({"retention": "1d"})).await?;
+            }
+            let now = self
+                .run
+                .servers
+                .surely(&self.events_after(Some("now"), 0))
+                .await?;
+            self.feed_start.replace(now.text("next").to_owned());
+        }
+        for (id, period, keeps) in self.schedules() {
+            let rule = if id.starts_with("cron") {
+                json!({"cron": format!("*/{period} * * * * *"), "time_zone": "UTC"})
+            } else {
+                json!({"every": format!("{period}s"), "anchor": "2020-01-01T00:00:00Z"})
+            };
+            let threshold = format!("{MISFIRE_THRESHOLD_MS}ms");
+            let misfire = match keeps {
+                None => json!({"threshold": "1d"}),
+                Some(0 | 1) => json!({"policy": id, "threshold": threshold}),
+                Some(max) => json!({"policy": id, "threshold": threshold, "catch_up_max": max}),
+            };
+            let body = json!({"rule": rule, "misfire": misfire, "queue": self.queue, "kind": "work", "retry": retry(1000)});
+            let made = put(format!("{}/schedules/{id}", self.home), body).await?;
+            let since = &made["status"]["created_at"];
+            note(
+                "schedule",
+                json!({"id": id, "period": period * 1000, "keeps": keeps, "since": since}),
+            );
+        }
+        Ok(())
+    }
+
+    pub(in crate::chaos) async fn play(&self) {
+        let (clients, pause_ms, workers) = self.workload.cast();
+        let clients = async {
+            let all = join_all((0..clients).map(|n| Box::pin(self.take_turns(n, pause_ms))));
+            // Calls under way stay unknown, so nothing is acknowledged after the final reads.
+            tokio::select! { biased; () = self.run.end_of(Phase::Healing) => {}, _ = all => {} }
+        };
+        tokio::join!(
+            clients,
+            join_all((0..workers).map(|n| Box::pin(self.work(n))))
+        );
+    }
+
+    pub(super) fn events_after(&self, position: Option<&str>, wait_ms: i64) -> Request {
+        let start = self.feed_start.borrow();
+        let after = position.unwrap_or(&start);
+        Request::get(format!(
+            "/v1/events:poll?tenant={}&after={after}&wait_ms={wait_ms}",
+            self.queue
+        ))
+    }
+
+    async fn steer(&self, id: &str, verb: &str) -> Fallible<Value> {
+        let request = Request::post(format!("{}/schedules/{id}:{verb}", self.home), json!({}));
+        self.run.servers.any(&request).await
+    }
+
+    /// Everything of this workload, as one node lists it.
+    async fn holdings(&self, node: usize, query: &str) -> Fallible<Value> {
+        let list = async |path: String| -> Fallible<Vec<Value>> {
+            let request = Request::list(format!("{path}page_size=200{query}"));
+            Ok(self
+                .run
+                .servers
+                .at(node, &request)
+                .await?
+                .list("items")
+                .to_vec())
+        };
+        let mut executions = Vec::new();
+        for home in self.homes() {
+            executions.extend(list(format!("{home}/executions?view=full&")).await?);
+        }
+        let mut occurrences = json!({});
+        for (id, ..) in self.schedules() {
+            occurrences[id] = list(format!("{}/schedules/{id}/occurrences?", self.home))
+                .await?
+                .into();
+        }
+        let (mut events, mut page) = (Vec::new(), json!({"more": self.workload == Workload::Feed}));
+        while page["more"] == true {
+            page = self
+                .run
+                .servers
+                .at(node, &self.events_after(page["next"].as_str(), 0))
+                .await?;
+            events.extend_from_slice(page.list("events"));
+        }
+        Ok(json!({
+            "executions": executions, "events": events, "occurrences": occurrences,
+            "schedules": list(format!("{}/schedules?view=full&", self.home)).await?,
+            "dead_letters": list(format!("{}/dead-letters?", self.home)).await?,
+            "audit": list(format!("/v1/audit?tenant={}&", self.queue)).await?,
+        }))
+    }
+
+    /// Fails while work is open, or when a call that was long under way changes something meanwhile.
+    async fn final_reads(&self) -> Fallible<Vec<Value>> {
+        let servers = &self.run.servers;
+        self.run.settle().await?;
+        for (id, ..) in self.schedules() {
+            self.steer(id, "pause").await?;
+        }
+        for home in self.homes() {
+            let open = servers
+                .any(&Request::get(format!("{home}/usage")))
+                .await?
+                .int("open_executions");
+            require(open == 0, &format!("{open} executions are open in {home}"))?;
+        }
+        let before = self.holdings(0, "").await?;
+        require(
+            before.list("executions").iter().all(is_final),
+            "an execution is open",
+        )?;
+        let cluster = servers.at(0, &Request::get("/v1/cluster")).await?;
+        require(
+            cluster["joint"] == false,
+            "a change of members is unfinished",
+        )?;
+        let own = format!("&consistency=stale&min_index={}", cluster["applied_index"]);
+        let mut all = vec![before];
+        for node in 1..servers.urls.len() {
+            all.push(self.holdings(node, &own).await?);
+        }
+        if all.iter().any(|one| *one != all[0]) {
+            require(
+                self.holdings(0, "").await? == all[0],
+                "the state still changes",
+            )?;
+        }
+        Ok(all)
+    }
+
+    /// Has a fresh execution run, stops the schedules, waits until nothing is open, and reads every node.
+    pub(in crate::chaos) async fn finish(&self) -> Fallible {
+        let (servers, history) = (&self.run.servers, &self.run.history);
+        if self.workload.cast().2 > 0 {
+            let probe = Request::post(format!("{}/executions", self.home), self.job("probe"));
+            history.note(&self.name, "submit", json!({"payload": "probe"}));
+            servers
+                .surely(&probe.with("idempotency-key", "probe"))
+                .await?;
+        }
+        let horizon = servers
+            .surely(&Request::get("/v1/cluster"))
+            .await?
+            .int("log_time");
+        for (id, ..) in self.schedules() {
+            insist("schedules that fire", async || {
+                let found = servers
+                    .any(&Request::get(format!("{}/schedules/{id}", self.home)))
+                    .await?;
+                if found["status"]["state"] == "paused" {
+                    self.steer(id, "resume").await?;
+                }
+                require(found["status"]["next"].int("nominal_at") > horizon, id)
+            })
+            .await?;
+        }
+        for mut held in insist("a drained queue", async || self.final_reads().await).await? {
+            held["horizon"] = horizon.into();
+            history.note(&self.name, "final", held);
+        }
+        Ok(())
+    }
+
+    /// Takes its schedules and its queue out of a cluster that stays.
+    pub(in crate::chaos) async fn remove(&self) -> Fallible {
+        let (servers, path) = (&self.run.servers, format!("{}/schedules", self.home));
+        for schedule in servers
+            .surely(&Request::list(format!("{path}?page_size=200")))
+            .await?
+            .list("items")
+        {
+            servers
+                .surely(&Request::delete(format!(
+                    "{path}/{}",
+                    schedule.text("schedule_id")
+                )))
+                .await?;
+        }
+        servers
+            .surely(&Request::delete(format!("/v1/queues/{}", self.queue)))
+            .await
+            .map(drop)
+    }
+}

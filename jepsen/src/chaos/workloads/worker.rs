@@ -1,0 +1,182 @@
+//! Workers, good and bad, and the fenced resource that they write to. Both keep files that owe nothing to the cluster's records.
+
+use serde_json::{Value, json};
+
+use super::{Stage, Workload};
+use crate::chaos::client::{Client, Request};
+use crate::chaos::dice::Dice;
+use crate::chaos::run::Phase;
+use crate::chaos::{Fields, rest};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    Good,
+    /// Stands still until another worker has its execution, and goes on as if nothing had happened.
+    Stalls,
+    Vanishes,
+    GivesBack,
+    ReportsTwice,
+    RenewsInBursts,
+}
+
+struct Worker<'a> {
+    stage: &'a Stage<'a>,
+    client: Client<'a>,
+    id: String,
+    dice: Dice,
+}
+
+impl Stage<'_> {
+    pub(super) async fn work(&self, number: usize) {
+        let id = format!("{}-{}", self.name, number + 1);
+        let (client, dice) = (
+            Client::new(self.run, &self.name, &id),
+            Dice::new(self.run.options.seed, &id),
+        );
+        let mut worker = Worker {
+            stage: self,
+            client,
+            id,
+            dice,
+        };
+        let mut claims = 0;
+        while !self.run.is_over() {
+            claims += 1;
+            let is_slow = matches!(
+                self.workload,
+                Workload::Lease | Workload::Limits | Workload::Noisy
+            );
+            let max = if is_slow { 1 } else { 3 };
+            let lease_ms = match self.workload {
+                // Long enough for the slowest machine.
+                _ if self.run.phase() >= Phase::Draining => 20_000,
+                Workload::Lease => 1500,
+                _ => 4000,
+            };
+            let body = json!({
+                "worker_id": worker.full_id(), "request_id": format!("{}-{claims:016}", worker.full_id()),
+                "max": max, "lease_ms": lease_ms, "wait_ms": 1500,
+            });
+            let request = Request::post(format!("/v1/queues/{}/leases:claim", self.queue), body);
+            let claim = worker
+                .client
+                .repeat("claim", json!({"worker": worker.id}), &request)
+                .await;
+            for lease in claim.answer.list("leases") {
+                worker.handle(lease).await;
+            }
+            if claim.answer.list("leases").is_empty() {
+                rest(100).await;
+            }
+        }
+    }
+
+    /// The resource refuses a token below one that it has seen.
+    fn write_fenced(&self, lease: &Value) {
+        let (id, token) = (lease.text("execution_id"), lease.int("fencing_token"));
+        let mut fence = self.fence.borrow_mut();
+        let highest = fence.entry(id.to_owned()).or_default();
+        *highest = token.max(*highest);
+        let write = json!({"execution_id": id, "fencing_token": token, "attempt": lease["attempt"], "accepted": token == *highest});
+        self.run
+            .history
+            .testify("resource", &self.name, "fence", write);
+    }
+
+    fn is_overtaken(&self, lease: &Value) -> bool {
+        self.fence.borrow().get(lease.text("execution_id")) > Some(&lease.int("fencing_token"))
+    }
+}
+
+impl Worker<'_> {
+    fn full_id(&self) -> String {
+        format!("chaos-{:x}-{}", self.stage.run.epoch_ms, self.id)
+    }
+
+    fn habit(&mut self) -> Habit {
+        use Habit::{GivesBack, Good, RenewsInBursts, ReportsTwice, Stalls, Vanishes};
+        let bad = self.dice.pick(&[
+            Stalls,
+            Stalls,
+            Stalls,
+            Vanishes,
+            GivesBack,
+            ReportsTwice,
+            RenewsInBursts,
+        ]);
+        let (run, is_tempted) = (self.stage.run, self.dice.below(2) == 0);
+        if let Some(count) = run.mischief.get() {
+            run.mischief.set(Some(count + 1));
+            return bad;
+        }
+        // The first worker behaves, so that there is one to overtake the others.
+        let is_unruly = self.stage.workload == Workload::Lease && !self.id.ends_with("-1");
+        if is_unruly && is_tempted && run.phase() < Phase::Draining {
+            bad
+        } else {
+            Good
+        }
+    }
+
+    /// Answers whether the cluster accepted it.
+    async fn report(&mut self, verb: &str, lease: &Value) -> bool {
+        let mut item = json!({"execution_id": lease["execution_id"], "attempt": lease["attempt"], "fencing_token": lease["fencing_token"]});
+        let value = item.clone();
+        if verb == "fail" {
+            item["error"] = json!({"type": "Chaos", "message": "as ordered"});
+        }
+        let request = Request::post(
+            format!("/v1/leases:{verb}"),
+            json!({"worker_id": self.full_id(), "leases": [item]}),
+        );
+        self.client.repeat(verb, value, &request).await.result()["status"] == "ok"
+    }
+
+    async fn handle(&mut self, lease: &Value) {
+        let (stage, habit, work_ms) = (self.stage, self.habit(), self.dice.between(100, 600));
+        let mut record = lease.clone();
+        record["start"] = stage.run.history.now().into();
+        stage.write_fenced(lease);
+        if matches!(
+            stage.workload,
+            Workload::Lease | Workload::Limits | Workload::Noisy | Workload::Races
+        ) {
+            stage
+                .run
+                .rest_during(Phase::Healing, work_ms / stage.run.options.speed)
+                .await;
+        }
+        if habit == Habit::Stalls {
+            rest(work_ms).await;
+            self.report("renew", lease).await;
+            for _ in (0..60).take_while(|_| !stage.is_overtaken(lease)) {
+                stage.run.rest_during(Phase::Healing, 100).await;
+            }
+            stage.write_fenced(lease);
+        }
+        for _ in 0..if habit == Habit::RenewsInBursts { 5 } else { 0 } {
+            self.report("renew", lease).await;
+        }
+        record["end"] = stage.run.history.now().into();
+        let failures = lease
+            .text("kind")
+            .strip_prefix("fail-")
+            .and_then(|n| n.parse().ok());
+        let verb = match habit {
+            Habit::GivesBack => "release",
+            Habit::Vanishes => "vanish",
+            _ if failures >= Some(lease.int("attempt")) => "fail",
+            _ => "complete",
+        };
+        let is_accepted = habit != Habit::Vanishes && self.report(verb, lease).await;
+        if habit == Habit::ReportsTwice {
+            self.report(verb, lease).await;
+        }
+        record["report"] = verb.into();
+        record["accepted"] = (is_accepted && verb == "complete").into();
+        stage
+            .run
+            .history
+            .testify(&self.id, &stage.name, "run", record);
+    }
+}
