@@ -183,6 +183,8 @@ fn time_goes_on_where_it_stood_when_the_node_was_killed() {
     };
     let before = node.advance(&json!({"by": "5h"}));
     assert_eq!(submit(), before);
+    // Nothing becomes due by this, and nobody writes after it.
+    let before = node.advance(&json!({"by": "2s"}));
     drop(server);
     let _server = node.start();
     assert_eq!(submit(), before);

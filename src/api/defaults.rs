@@ -24,6 +24,8 @@ pub(crate) const MINTED_LIFE_MS: u64 = 12 * 3_600_000;
 pub(crate) const OLD_SECRET_MS: u64 = 3_600_000;
 /// Priority of an execution.
 pub(crate) const PRIORITY: u8 = 5;
+/// How long work is kept for the workers that it prefers.
+pub(crate) const PREFERS_WAIT: Millis = Millis::secs(10);
 /// Leases of a claim.
 pub(crate) const CLAIM_LEASES: u32 = 1;
 /// Payload bytes of a claim.
@@ -122,6 +124,7 @@ fn policies() -> Vec<(&'static str, Value)> {
             "OverlapPolicy",
             json!(policy::overlap_out(&OverlapPolicy::default())),
         ),
+        ("Preference", json!({"wait": Span(PREFERS_WAIT)})),
         ("Rate", json!({"burst": BURST})),
         (
             "RetryPolicy",

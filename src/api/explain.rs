@@ -86,17 +86,35 @@ impl<'a> Sight<'a> {
                 let detail = format!("{what} is not open to tenant {tenant} (allowed_tenants)");
                 shut(gate.as_str(), detail)
             }
-            Hold::Full { limit, used } => wire::ExplainedGate {
-                limit: Some(limit),
-                used: Some(used),
-                ..shut(
-                    gate.as_str(),
-                    format!("{what}: {used} of {limit} leases are in use"),
-                )
-            },
+            Hold::Full { limit, used, until } => {
+                let more = match gate {
+                    _ if used < limit => ", the rest is kept for one that takes several",
+                    Gate::QueueKeyLimit => " (max_leased_per_key of its queue)",
+                    _ if Gate::THROTTLES.contains(&gate) => " (its throttle)",
+                    _ => "",
+                };
+                let detail = format!("{what}: {used} of {limit} leases are in use{more}");
+                wire::ExplainedGate {
+                    limit: Some(limit),
+                    used: Some(used),
+                    until: until.map(Into::into),
+                    ..shut(gate.as_str(), detail)
+                }
+            }
             Hold::Until(at) => {
                 if let Some(brake) = gate.brake(&self.reader, subject) {
                     return braked(gate, &what, brake, at);
+                }
+                if let Some(row) = gate.throttle(&self.reader, subject) {
+                    let ramp = row
+                        .ramp_at(self.now)
+                        .map(|ramp| format!("ramps up until {}", ramp.until.shown()));
+                    let how = ramp.as_deref().unwrap_or("is throttled");
+                    return shut_until(
+                        gate.as_str(),
+                        format!("{what} {how}; the next one may go at {}", at.shown()),
+                        at,
+                    );
                 }
                 let rate = rate_of(&self.reader, gate, subject);
                 let rate = rate.map(|r| format!(" ({} per {})", r.count, duration::format(r.per)));
@@ -211,20 +229,26 @@ fn named(resident: &Resident, gate: Gate, subject: Subject<'_>) -> String {
         name.map_or_else(|| "the queue".to_owned(), |name| format!("queue {name}"))
     };
     match gate {
-        Gate::ClusterPause => "the cluster".to_owned(),
-        Gate::TenantPause | Gate::TenantLimit | Gate::TenantRate => {
+        Gate::ClusterPause | Gate::ClusterThrottle => "the cluster".to_owned(),
+        Gate::TenantPause | Gate::TenantLimit | Gate::TenantThrottle | Gate::TenantRate => {
             format!("tenant {}", tenant_name(resident, subject.tenant))
         }
         Gate::QueuePause
         | Gate::QueueAccess
         | Gate::QueueLimit
+        | Gate::QueueThrottle
         | Gate::QueueBrake
         | Gate::QueueRate => queue(),
-        Gate::KindPause | Gate::KindBrake => match subject.kind {
+        Gate::KindPause | Gate::KindThrottle | Gate::KindBrake => match subject.kind {
             Some(kind) => format!("kind {kind}"),
             None => "the kind".to_owned(),
         },
-        Gate::KeyLimit | Gate::KeyBrake | Gate::KeyRate => {
+        Gate::KeyPause
+        | Gate::QueueKeyLimit
+        | Gate::KeyThrottle
+        | Gate::KeyLimit
+        | Gate::KeyBrake
+        | Gate::KeyRate => {
             format!("key {}", subject.key.unwrap_or_default())
         }
     }

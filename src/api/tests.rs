@@ -1,6 +1,7 @@
 //! The API over a real state machine, one area a file.
 
 mod access;
+mod admission;
 mod after_end;
 mod again;
 pub(super) mod answers;
@@ -49,6 +50,7 @@ mod schedules;
 mod search;
 mod system;
 mod tenant_deletion;
+mod throttles;
 mod upcoming;
 mod views;
 mod whole;

@@ -4,15 +4,4 @@
 //! beside the calendar (`calendar::unsupported`). Invariant: no call is refused as `not_implemented` that is not in [`CALLS`].
 
 /// Calls that a later version has: method, pattern, what.
-pub const CALLS: &[(&str, &str, &str)] = &[
-    (
-        "POST",
-        "/v1/tenants/{tenant}/keys/{key}:pause",
-        "pauses of concurrency keys (set max_leased to 0)",
-    ),
-    (
-        "POST",
-        "/v1/tenants/{tenant}/keys/{key}:resume",
-        "pauses of concurrency keys (set max_leased to 0)",
-    ),
-];
+pub const CALLS: &[(&str, &str, &str)] = &[];

@@ -121,7 +121,12 @@ bounds! {
     NOT_SUCCEEDED_MS: 60_000 ..= 34_560_000_000 "ms", "Duration of `not_succeeded_within`.";
     NOTICE_EVERY_MS: 0 ..= 2_592_000_000 "ms", "`notify.at_most_every`.";
     PAUSE_AFTER_FAILURES: 1 ..= 1_000_000 "items", "`pause_after_failures`.";
-    KEY_LEASED: 0 ..= 4_294_967_295 "items", "Live leases of a concurrency key.";
+    KEY_LEASED: 0 ..= 4_294_967_295 "items", "Slots of a concurrency key.";
+    KEY_SLOTS: 1 ..= 1_000 "items", "Slots of its concurrency key that one execution takes.";
+    KEYS: 0 ..= 100_000 "items", "Concurrency keys of the cluster that have limits or are paused.";
+    THROTTLES: 0 ..= 1_000 "items", "Throttles and ramps of the cluster.";
+    AGEING_MS: 1_000 ..= 2_592_000_000 "ms", "`ageing` of a queue.";
+    PREFERS_WAIT_MS: 1 ..= 86_400_000 "ms", "`prefers.wait`.";
     WEIGHT: 1 ..= 10_000 "items", "Weight of a tenant.";
     WEIGHTS: 0 ..= 1_000 "items", "Weights, and allowed tenants, of a queue.";
     LIMIT_VALUE: 0 ..= 9_007_199_254_740_991 "items", "Any limit or quota.";
@@ -162,7 +167,7 @@ bounds! {
     FINDINGS: 0 ..= 100 "items", "Findings that are kept of a plan, the gravest first.";
     TESTED_PLANS: 1 ..= 50 "items", "Plans that a policy is tested against.";
     OPERATION_RATE: 1 ..= 1_000 "items", "Things that an operation deals with in a second.";
-    RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation or a brake comes up to full speed.";
+    RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation, a brake or what is resumed comes up to full speed.";
     AFTER: 0 ..= 100 "items", "Executions that one execution waits for.";
     DEPENDENTS: 0 ..= 32 "items", "Executions that wait for one execution.";
     BRAKES: 0 ..= 1_000 "items", "Brakes of the cluster.";
@@ -220,7 +225,7 @@ fields! {
         queues: TOKEN_NAMES,
         expires_in: TOKEN_LIFE_MS,
     }
-    DiscardDeadLetters { execution_ids: BATCH_ITEMS, }
+    DeadLetterChoice { execution_ids: BATCH_ITEMS, }
     FailItem { retry_in_ms: BACKOFF_MS, }
     FailLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
     Feed { retention: RETENTION_MS, }
@@ -241,13 +246,18 @@ fields! {
         max_deletes: LIMIT_VALUE,
         max_percent: PLAN_PERCENT,
     }
+    Pause { ramp: RAMP_MS, }
+    Preference { wait: PREFERS_WAIT_MS, }
     Preview { count: PREVIEW_COUNT, }
     Queue {
         max_pending: LIMIT_VALUE,
         max_leased: LIMIT_VALUE,
         weights: WEIGHT,
         allowed_tenants: WEIGHTS,
+        max_leased_per_key: KEY_LEASED,
+        ageing: AGEING_MS,
     }
+    QueueDefaults { priority: PRIORITY, }
     QueueRetention { succeeded: RETENTION_MS, other: RETENTION_MS, dead_lettered: RETENTION_MS, }
     Rate { count: RATE_COUNT, per: RATE_PER_MS, burst: RATE_COUNT, }
     ReleaseItem { delay_ms: RELEASE_DELAY_MS, reason: REASON_BYTES, }
@@ -289,6 +299,7 @@ fields! {
         queue: NAME_CHARACTERS,
         priority: PRIORITY,
         concurrency_key: KEY_BYTES,
+        key_slots: KEY_SLOTS,
         pause_after_failures: PAUSE_AFTER_FAILURES,
     }
     ScheduleBatch { items: BATCH_ITEMS, }
@@ -302,6 +313,7 @@ fields! {
         delay: DELAY_MS,
         priority: PRIORITY,
         concurrency_key: KEY_BYTES,
+        key_slots: KEY_SLOTS,
     }
     Tenant {
         weight: WEIGHT,
@@ -310,6 +322,7 @@ fields! {
         open_executions_max: LIMIT_VALUE,
     }
     TestPolicy { last: TESTED_PLANS, }
+    Throttle { max_leased: LIMIT_VALUE, }
     Timeouts { start: TIMEOUT_MS, attempt: TIMEOUT_MS, total: TIMEOUT_MS, }
     Unique { key: KEY_BYTES, }
 }

@@ -107,6 +107,8 @@ words! {
         ReturnExisting: "return_existing",
         /// Cancel the holder if it is not leased (else refuse) and take its place.
         Replace: "replace",
+        /// If the holder has started, let one execution wait for its end. The one that has not started answers as `existing`.
+        BufferOne: "buffer_one",
     }
 
     /// What an operation does with everything that it finds.

@@ -11,12 +11,12 @@ use super::failure::Failure;
 use super::output::{Color, Format};
 use super::{
     audit, backup, brake, calendar, cluster, execution, exit, forecast, import, key, kind,
-    operation, preview, queue, schedule, tenant, token, tzdata, workers,
+    operation, preview, queue, schedule, tenant, throttle, token, tzdata, workers,
 };
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp, duration};
 use punctual_client::{ApiToken, Authorities, Client, Options};
-use punctual_wire::{Instant, Pause};
+use punctual_wire::{Instant, Pause, Span};
 
 /// A distributed job scheduler.
 #[derive(Debug, Parser)]
@@ -198,6 +198,9 @@ pub(super) enum Noun {
     /// Kinds of work: pause one everywhere.
     #[command(subcommand)]
     Kind(kind::Verb),
+    /// Slow the cluster, a tenant, a queue, a kind or a key, for a time.
+    #[command(subcommand)]
+    Throttle(throttle::Verb),
     /// Circuit breakers: keep work waiting while what it needs is down.
     #[command(subcommand)]
     Brake(brake::Verb),
@@ -261,6 +264,30 @@ pub(super) struct PauseArgs {
     /// Resume by itself at this instant.
     #[arg(long, value_name = "TIME")]
     until: Option<Instant>,
+    /// Then come up to full speed in this time.
+    #[arg(long, value_name = "DURATION", requires = "until")]
+    ramp: Option<Span>,
+}
+
+/// Why, and how fast, it goes on.
+#[derive(Debug, Args)]
+pub(super) struct ResumeArgs {
+    /// Why.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Come up to full speed in this time, from one lease a second.
+    #[arg(long, value_name = "DURATION")]
+    ramp: Option<Span>,
+}
+
+impl ResumeArgs {
+    pub(super) fn body(self) -> Pause {
+        Pause {
+            reason: self.reason,
+            until: None,
+            ramp: self.ramp,
+        }
+    }
 }
 
 impl PauseArgs {
@@ -268,6 +295,7 @@ impl PauseArgs {
         Pause {
             reason: self.reason,
             until: self.until,
+            ramp: self.ramp,
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 
-use super::args::PauseArgs;
+use super::args::{PauseArgs, ResumeArgs};
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::progress::Progress;
 use punctual_client::Client;
-use punctual_wire::{AddMember, Cluster, Pause, TransferLeadership};
+use punctual_wire::{AddMember, Cluster, TransferLeadership};
 
 /// Verbs of `cluster`.
 #[derive(Debug, Subcommand)]
@@ -50,9 +50,8 @@ pub(super) enum Verb {
     Pause(PauseArgs),
     /// Fire and grant again.
     Resume {
-        /// Why.
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<String>,
+        #[command(flatten)]
+        resume: ResumeArgs,
     },
     /// Shorten the log of the node that answers by a snapshot. For a backup: punctual backup create.
     Snapshot,
@@ -107,10 +106,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.pause_cluster(true, &pause.body()).await?;
             output.answer(&answer, |_| output.line("paused the cluster"));
         }
-        Verb::Resume { reason } => {
-            let until = None;
-            let body = Pause { reason, until };
-            let answer = client.pause_cluster(false, &body).await?;
+        Verb::Resume { resume } => {
+            let answer = client.pause_cluster(false, &resume.body()).await?;
             output.answer(&answer, |_| output.line("resumed the cluster"));
         }
         Verb::AcceptClock => {

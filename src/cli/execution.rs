@@ -14,13 +14,14 @@ use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
 use super::http_call::HttpArgs;
+use super::key::PlacementArgs;
 use super::notify::NotifyArgs;
 use super::occurrence::{brief, millis, shown};
 use super::output::Output;
 use super::retry;
 use punctual_client::{Answer, Client};
 use punctual_wire::{
-    Attempt, Cancel, CancelMode, Cancelled, DiscardDeadLetters, Execution, ExecutionState, Instant,
+    Attempt, Cancel, CancelMode, Cancelled, DeadLetterChoice, Execution, ExecutionState, Instant,
     Replay, Reschedule, Span,
 };
 
@@ -150,6 +151,11 @@ pub(super) struct Submit {
     /// Only one open execution may hold this key.
     #[arg(long, value_name = "KEY")]
     unique_key: Option<String>,
+    /// If one does: reject (default), return_existing, replace, or buffer_one to run once more after it.
+    #[arg(long, value_name = "WHAT")]
+    on_conflict: Option<String>,
+    #[command(flatten)]
+    placement: PlacementArgs,
     /// A label, name=value; may be given several times.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -281,8 +287,9 @@ async fn discard(
     client: &Client,
     output: &Output,
 ) -> Result<Code, Failure> {
-    let body = DiscardDeadLetters {
-        execution_ids: executions,
+    let body = DeadLetterChoice {
+        execution_ids: Some(executions),
+        filter: None,
         reason,
     };
     let answer = client.discard_dead_letters(&body).await?;
@@ -319,6 +326,8 @@ async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code
     body.set("priority", submit.priority);
     body.set_in("retry", "max_attempts", submit.max_attempts);
     body.set_in("unique", "key", submit.unique_key);
+    body.set_in("unique", "on_conflict", submit.on_conflict);
+    submit.placement.lay_over(&mut body);
     body.add_pairs("labels", &submit.labels);
     let answer = client.submit_execution(&body, submit.dry_run).await?;
     if let Some(wait) = submit.wait {

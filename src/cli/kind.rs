@@ -2,14 +2,14 @@
 
 use clap::Subcommand;
 
-use super::args::PauseArgs;
+use super::args::{PauseArgs, ResumeArgs};
 use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::Client;
-use punctual_wire::{KindPause, Pause};
+use punctual_wire::KindPause;
 
 /// Verbs of `kind`.
 #[derive(Debug, Subcommand)]
@@ -27,9 +27,8 @@ pub(super) enum Verb {
     Resume {
         /// Its name.
         kind: String,
-        /// Why.
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<String>,
+        #[command(flatten)]
+        resume: ResumeArgs,
     },
 }
 
@@ -46,12 +45,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.pause_kind(&kind, true, &pause.body()).await?;
             output.answer(&answer, |_| output.line(&format!("paused {kind}")));
         }
-        Verb::Resume { kind, reason } => {
-            let body = Pause {
-                reason,
-                until: None,
-            };
-            let answer = client.pause_kind(&kind, false, &body).await?;
+        Verb::Resume { kind, resume } => {
+            let answer = client.pause_kind(&kind, false, &resume.body()).await?;
             output.answer(&answer, |_| output.line(&format!("resumed {kind}")));
         }
     }

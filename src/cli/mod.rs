@@ -52,6 +52,7 @@ mod serve;
 mod status;
 mod store;
 mod tenant;
+mod throttle;
 mod token;
 mod tzdata;
 mod worker;
@@ -192,6 +193,7 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Queue(verb) => queue::run(verb, &client, output).await,
         Noun::Key(verb) => key::run(verb, &client, output).await,
         Noun::Kind(verb) => kind::run(verb, &client, output).await,
+        Noun::Throttle(verb) => throttle::run(verb, &client, output).await,
         Noun::Brake(verb) => brake::run(verb, &client, output).await,
         Noun::Tenant(verb) => tenant::run(verb, &client, output).await,
         Noun::Status => status::run(&client, output).await,

@@ -4,16 +4,17 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::args::{PauseArgs, pair};
+use super::args::{PauseArgs, ResumeArgs, pair};
 use super::body::Body;
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
+use super::key::RateArgs;
 use super::occurrence::{millis, shown};
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::{Client, PutCondition};
-use punctual_wire::{Backlog, Pause, Queue};
+use punctual_wire::{Backlog, Queue};
 
 /// Verbs of `queue`.
 #[derive(Debug, Subcommand)]
@@ -38,9 +39,8 @@ pub(super) enum Verb {
     Resume {
         /// Its name.
         queue: String,
-        /// Why.
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<String>,
+        #[command(flatten)]
+        resume: ResumeArgs,
     },
     /// What its ready work waits for.
     Explain {
@@ -68,6 +68,17 @@ pub(super) struct Put {
     /// Most live leases.
     #[arg(long, value_name = "N")]
     max_leased: Option<u64>,
+    /// Most live leases of each concurrency key that has no limit of its own.
+    #[arg(long, value_name = "N")]
+    max_leased_per_key: Option<u32>,
+    #[command(flatten)]
+    rate: RateArgs,
+    /// Count this much waiting as one priority more.
+    #[arg(long, value_name = "DURATION")]
+    ageing: Option<String>,
+    /// Only these tenants may use it.
+    #[arg(long, value_name = "TENANT,…", value_delimiter = ',')]
+    allowed_tenants: Option<Vec<String>>,
     /// fair_first or priority_first.
     #[arg(long)]
     order: Option<String>,
@@ -94,12 +105,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.pause_queue(&queue, &pause.body()).await?;
             output.answer(&answer, |_| output.line(&format!("paused {queue}")));
         }
-        Verb::Resume { queue, reason } => {
-            let body = Pause {
-                reason,
-                until: None,
-            };
-            let answer = client.resume_queue(&queue, &body).await?;
+        Verb::Resume { queue, resume } => {
+            let answer = client.resume_queue(&queue, &resume.body()).await?;
             output.answer(&answer, |_| output.line(&format!("resumed {queue}")));
         }
         Verb::Explain { queue } => {
@@ -115,6 +122,10 @@ async fn put(put: Put, client: &Client, output: &Output) -> Result<(), Failure> 
     let mut body = Body::from_file(put.file.as_deref())?;
     body.set("max_pending", put.max_pending);
     body.set("max_leased", put.max_leased);
+    body.set("max_leased_per_key", put.max_leased_per_key);
+    put.rate.lay_over(&mut body);
+    body.set("ageing", put.ageing);
+    body.set("allowed_tenants", put.allowed_tenants);
     body.set("order", put.order);
     for (tenant, weight) in &put.weights {
         let weight: u32 = weight.parse().map_err(|_| {
@@ -185,6 +196,20 @@ fn show(queue: &Queue, output: &Output) {
         ("paused", paused.unwrap_or_default()),
         ("max pending", bound(queue.max_pending)),
         ("max leased", bound(queue.max_leased)),
+        (
+            "per key",
+            queue
+                .max_leased_per_key
+                .map(|n| n.to_string())
+                .unwrap_or_default(),
+        ),
+        (
+            "ageing",
+            queue
+                .ageing
+                .map(|span| span.to_string())
+                .unwrap_or_default(),
+        ),
         ("rate", rate.unwrap_or_default()),
         ("open", backlog(&status.backlog)),
         ("revision", queue.revision.clone().unwrap_or_default()),

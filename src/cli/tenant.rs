@@ -4,14 +4,15 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::args::PauseArgs;
+use super::args::{PauseArgs, ResumeArgs};
 use super::body::Body;
 use super::exit::Code;
 use super::failure::Failure;
+use super::key::RateArgs;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::Client;
-use punctual_wire::{Pause, Span, Tenant};
+use punctual_wire::{Span, Tenant};
 
 /// Verbs of `tenant`. The option --tenant of other commands names the one that they work in.
 #[derive(Debug, Subcommand)]
@@ -38,9 +39,8 @@ pub(super) enum Verb {
     Resume {
         /// Its name.
         name: String,
-        /// Why.
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<String>,
+        #[command(flatten)]
+        resume: ResumeArgs,
     },
 }
 
@@ -74,6 +74,8 @@ pub(super) struct Put {
     /// Most live leases.
     #[arg(long, value_name = "N")]
     max_leased: Option<u64>,
+    #[command(flatten)]
+    rate: RateArgs,
     /// Most schedules.
     #[arg(long, value_name = "N")]
     schedules_max: Option<u64>,
@@ -110,10 +112,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.pause_tenant(&name, true, &pause.body()).await?;
             output.answer(&answer, |_| output.line(&format!("paused {name}")));
         }
-        Verb::Resume { name, reason } => {
-            let until = None;
-            let body = Pause { reason, until };
-            let answer = client.pause_tenant(&name, false, &body).await?;
+        Verb::Resume { name, resume } => {
+            let answer = client.pause_tenant(&name, false, &resume.body()).await?;
             output.answer(&answer, |_| output.line(&format!("resumed {name}")));
         }
     }
@@ -124,6 +124,7 @@ async fn put(put: Put, client: &Client, output: &Output) -> Result<(), Failure> 
     let mut body = Body::from_file(put.file.as_deref())?;
     body.set("weight", put.weight);
     body.set("max_leased", put.max_leased);
+    put.rate.lay_over(&mut body);
     body.set("schedules_max", put.schedules_max);
     body.set("open_executions_max", put.open_executions_max);
     body.set_in("retention", "succeeded", put.keep_succeeded);

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{Answer, Call, Client, Error, Items, ListFilter, Method, segment};
 use punctual_wire::{
-    Cancel, CancelResult, DeadLetterGroups, DiscardDeadLetters, DiscardResults, Execution,
+    Cancel, CancelResult, DeadLetterChoice, DeadLetterGroups, DeadLetterResults, Execution,
     Explanation, Instant, Page, Replay, Reschedule, RetryNow, SubmitBatchResult,
 };
 
@@ -189,9 +189,21 @@ impl Client {
     /// [`Error::Problem`] when the call as a whole is refused; an id that is no dead letter says so in its own result.
     pub async fn discard_dead_letters(
         &self,
-        body: &DiscardDeadLetters,
-    ) -> Result<Answer<DiscardResults>, Error> {
+        body: &DeadLetterChoice,
+    ) -> Result<Answer<DeadLetterResults>, Error> {
         let path = self.tenant_path("dead-letters:discard");
+        self.call(Self::with_body(Method::Post, path, body)?).await
+    }
+
+    /// Runs dead letters again: by id, each with a result of its own, or by filter, as an operation.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 422 `invalid_request`.
+    pub async fn replay_dead_letters(
+        &self,
+        body: &DeadLetterChoice,
+    ) -> Result<Answer<DeadLetterResults>, Error> {
+        let path = self.tenant_path("dead-letters:replay");
         self.call(Self::with_body(Method::Post, path, body)?).await
     }
 

@@ -76,6 +76,7 @@ pub use executions::ExecutionFilter;
 pub use feed::EventFilter;
 pub use lists::{AuditFilter, ListFilter};
 pub use operations::Steer;
+pub use pauses::ThrottleOf;
 pub use retry::{Backoff, random_id};
 pub use schedules::PutCondition;
 pub use servers::ServerList;

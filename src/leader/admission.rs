@@ -9,12 +9,13 @@
 //! 3. Grants under way count as leases, so that one limit is not spent twice. Apply checks everything again.
 
 mod gates;
+mod holds;
 mod seats;
 mod settled;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admission::gates::{Gate, Picked, is_limited, is_priority_first, weight};
+use crate::admission::gates::{Gate, Picked, ageing, is_limited, is_priority_first, weight};
 use crate::lines::page::{Page, Wanted};
 use crate::lines::{Filter, HeldBy, Line, Offer, Order};
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
@@ -28,7 +29,7 @@ const UNIT: u64 = 1 << 20;
 const SURPRISE: Millis = Millis(100);
 
 /// Place in the order of a queue's tenants: rank, leased per weight, virtual time, tenant.
-type Seat = (u8, u64, u64, TenantNo);
+type Seat = (u64, u64, u64, TenantNo);
 
 #[derive(Debug, Default)]
 struct Sharer {
@@ -48,6 +49,8 @@ struct QueueLines {
     seats: BTreeSet<Seat>,
     priority_first: bool,
     granting: u64,
+    /// [`Admission::picks`] after its latest pick.
+    last_pick: u64,
     spent: u64,
     shut_until: Option<Timestamp>,
     /// Tenants whose line wants a page.
@@ -88,6 +91,10 @@ pub struct Admission {
     key_holds: BTreeMap<(TenantNo, String), BTreeSet<QueueNo>>,
     wakes: BTreeSet<(Timestamp, Wake)>,
     picked: Picked,
+    picks: u64,
+    /// Queues that wait for a lease to end anywhere in the cluster.
+    behind_cluster: BTreeSet<QueueNo>,
+    under_way: holds::UnderWay,
 }
 
 impl Admission {
@@ -103,7 +110,8 @@ impl Admission {
         new
     }
 
-    fn open(&mut self, resident: &Resident, queue: QueueNo, tenant: TenantNo, line: Line) {
+    fn open(&mut self, resident: &Resident, queue: QueueNo, tenant: TenantNo, mut line: Line) {
+        line.age_by(ageing(resident, queue));
         let lines = self.queues.entry(queue).or_insert_with(|| QueueLines {
             priority_first: is_priority_first(resident, queue),
             ..QueueLines::default()
@@ -174,7 +182,10 @@ impl Admission {
                 }
             }
             match self.take_of(resident, now, (queue, tenant), want) {
-                Taken::Item(item) => picked.push(item),
+                Taken::Item(item) => {
+                    self.count_pick(resident, now, &item);
+                    picked.push(item);
+                }
                 Taken::Held => {}
                 Taken::Nothing => after = Some(seat),
                 Taken::TooLarge => break,
@@ -206,18 +217,22 @@ impl Admission {
         if tenants.is_some_and(|tenants| !tenants.contains(&tenant)) {
             return taken;
         }
-        let mut held = None;
+        let (mut held, mut opens_at) = (None, None);
+        let mut under_way = std::mem::take(&mut self.under_way);
         let picked = std::mem::take(&mut self.picked);
         self.with(queue, tenant, |sharer| {
-            let Some((order, value)) = sharer.line.find(want.filter) else {
+            let Some((order, value)) = sharer.line.find(want.filter, now) else {
+                opens_at = sharer.line.opens_at(want.filter);
                 sharer.line.look_deeper(want.filter);
                 return;
             };
             let order = order.clone();
-            held = picked.held_by(resident, now, tenant, value);
+            held = picked
+                .held_by(resident, now, (queue, tenant), value)
+                .or_else(|| under_way.held_by(resident, now, (queue, tenant), value));
             if let Some((by, _)) = &held {
                 let value = value.clone();
-                sharer.line.hold(by.clone(), &value);
+                sharer.line.hold(by.clone(), order.0, &value);
                 taken = Taken::Held;
                 return;
             }
@@ -236,39 +251,28 @@ impl Admission {
             sharer.spent = sharer.spent.saturating_add(UNIT / sharer.weight.max(1));
             taken = Taken::Item(item_of(queue, tenant, order, hint));
         });
-        self.picked = picked;
+        (self.picked, self.under_way) = (picked, under_way);
+        self.wakes
+            .extend(opens_at.map(|at| (at, Wake::Queue(queue))));
         if let Some((by, until)) = held {
             self.note_hold((queue, tenant), by, until);
-        }
-        if let (Taken::Item(item), Some(lines)) = (&taken, self.queues.get_mut(&queue)) {
-            lines.granting += 1;
-            self.picked.add(resident, now, item);
-            // Virtual time of the queue: a line that comes back starts here and cannot claim the past.
-            let spent = lines.tenants.get(&tenant).map_or(0, |s| s.spent);
-            lines.spent = lines.spent.max(spent.saturating_sub(UNIT));
-            *self.tenant_granting.entry(tenant).or_default() += 1;
         }
         taken
     }
 
-    /// Remembers what ends a hold in a line: a time, or the end of a lease that has the same key.
-    pub(super) fn note_hold(
-        &mut self,
-        (queue, tenant): (QueueNo, TenantNo),
-        by: HeldBy,
-        until: Option<Timestamp>,
-    ) {
-        match (until, by) {
-            (Some(at), by) => drop(self.wakes.insert((at, Wake::Held(queue, tenant, by)))),
-            (None, HeldBy::Key(key)) => {
-                self.key_holds
-                    .entry((tenant, key))
-                    .or_default()
-                    .insert(queue);
-            }
-            // The end of a pause reviews everything.
-            (None, HeldBy::Kind(_)) => {}
-        }
+    fn count_pick(&mut self, resident: &Resident, now: Timestamp, item: &ReadyItem) {
+        let Some(lines) = self.queues.get_mut(&item.queue) else {
+            return;
+        };
+        lines.granting += 1;
+        self.picks += 1;
+        lines.last_pick = self.picks;
+        self.picked.add(resident, now, item);
+        self.under_way.add(resident, item);
+        // Virtual time of the queue: a line that comes back starts here and cannot claim the past.
+        let spent = lines.tenants.get(&item.tenant).map_or(0, |s| s.spent);
+        lines.spent = lines.spent.max(spent.saturating_sub(UNIT));
+        *self.tenant_granting.entry(item.tenant).or_default() += 1;
     }
 
     /// Limits, weights, pauses or queues changed: looks again at everything. Answers all queues with work.
@@ -287,6 +291,10 @@ impl Admission {
                 sharer.seat = None;
                 sharer.weight = weight(resident, *queue, *tenant);
                 sharer.line.release_all();
+                sharer.line.age_by(ageing(resident, *queue));
+                if sharer.line.wants_page() {
+                    lines.hungry.insert(*tenant);
+                }
                 sharer.take_seat(*tenant, lines.priority_first, &mut lines.seats);
             }
         }
@@ -306,7 +314,7 @@ impl Admission {
                 }
                 Wake::Tenant(tenant) => queues.extend(self.free_tenant(tenant)),
                 Wake::Held(queue, tenant, by) => {
-                    self.with(queue, tenant, |s| s.line.release(&by));
+                    self.end_hold((queue, tenant), by);
                     queues.insert(queue);
                 }
             }

@@ -20,6 +20,7 @@
 
 mod classes;
 mod filter;
+mod order;
 pub mod page;
 
 pub use filter::Filter;
@@ -30,9 +31,10 @@ use std::sync::Arc;
 use crate::lines::page::{Page, Wanted};
 
 use punctual_base::ids::{ExecutionId, Kind};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::LineValue;
 use punctual_model::execution::Labels;
+use punctual_model::policy::Preference;
 
 /// Rows that a page looks at.
 const PAGE: usize = 256;
@@ -75,6 +77,9 @@ pub struct Offer {
 struct Class {
     kind: Kind,
     requires: Labels,
+    prefers: Option<Box<Preference>>,
+    /// Priorities are told apart where waiting counts: with ageing, or with a preference.
+    rank: Option<u8>,
     /// A concurrency key that has limits, or had some when the class was made.
     key: Option<String>,
 }
@@ -124,7 +129,11 @@ struct Loading {
 #[derive(Debug, Default)]
 pub struct Line {
     classes: BTreeMap<Arc<Class>, Window>,
-    /// The first item of each class that may go.
+    /// Those of them that have a key.
+    keyed: usize,
+    /// As the queue says it.
+    ageing: Option<Millis>,
+    /// The first item of each class that may go, by [`order::aged`].
     heads: BTreeMap<Order, Arc<Class>>,
     held: BTreeMap<HeldBy, BTreeSet<Arc<Class>>>,
     /// How far classes are known that are not in memory.
@@ -157,7 +166,7 @@ impl Line {
 
     /// An item entered the stored line.
     pub fn offer(&mut self, offer: Offer) {
-        let Some(class) = self.class_for(&offer.value, offer.is_limited) else {
+        let Some(class) = self.class_for(offer.order.0, &offer.value, offer.is_limited) else {
             // No room for one more class: what is new of those outside memory is in the store only.
             let place = Edge::At(offer.order, false);
             if place < self.edge {
@@ -187,7 +196,11 @@ impl Line {
             .iter()
             .find(|(_, w)| w.items.contains_key(order));
         if let Some(class) = holder.map(|(class, _)| Arc::clone(class)) {
-            self.change(&class, |w| w.items.remove(order));
+            let edge = self.change(&class, |w| {
+                w.items.remove(order);
+                (w.items.is_empty() && w.held.is_none()).then(|| w.edge.clone())
+            });
+            self.want(edge.flatten());
         }
         self.note(|notes| {
             notes.offered.retain(|offer| offer.order != *order);
@@ -195,26 +208,9 @@ impl Line {
         });
     }
 
-    /// The first item that `filter` admits and nothing holds.
-    #[must_use]
-    pub fn find(&self, filter: &Filter) -> Option<(&Order, &LineValue)> {
-        let (order, class) = self
-            .heads
-            .iter()
-            .find(|(_, c)| filter.admits(&c.kind, &c.requires))?;
-        let value = self.classes.get(class)?.items.get(order)?;
-        Some((order, value))
-    }
-
-    /// Rank of the first item that may go.
-    #[must_use]
-    pub fn head_rank(&self) -> Option<u8> {
-        self.heads.first_key_value().map(|(order, _)| order.0)
-    }
-
     /// Takes the first item of a class out to grant it.
     pub fn take(&mut self, order: &Order) -> Option<LineValue> {
-        let class = Arc::clone(self.heads.get(order)?);
+        let class = Arc::clone(self.heads.get(&order::aged(order, self.ageing))?);
         let low = self.share() / 8;
         let (value, edge) = self.change(&class, |w| {
             let edge = (w.items.len() <= low).then(|| w.edge.clone());
@@ -229,7 +225,7 @@ impl Line {
 
     /// Puts an item back that was not granted after all and is still in the stored line.
     pub fn put_back(&mut self, offer: Offer) {
-        if let Some(class) = self.class_for(&offer.value, offer.is_limited) {
+        if let Some(class) = self.class_for(offer.order.0, &offer.value, offer.is_limited) {
             self.change(&class, |w| {
                 if w.edge.covers(&offer.order) {
                     w.items.insert(offer.order, offer.value);
@@ -239,9 +235,9 @@ impl Line {
     }
 
     /// Sets the class of an item aside until [`Line::release`]; for a key: what has the same key.
-    pub fn hold(&mut self, by: HeldBy, value: &LineValue) {
+    pub fn hold(&mut self, by: HeldBy, rank: u8, value: &LineValue) {
         let is_limited = matches!(by, HeldBy::Key(_));
-        let Some(class) = self.class_for(value, is_limited) else {
+        let Some(class) = self.class_for(rank, value, is_limited) else {
             return;
         };
         if let Some(before) = self.classes.get(&class).and_then(|w| w.held.clone()) {
@@ -319,7 +315,7 @@ impl Line {
         let mut outside = None;
         let mut brought = 0;
         for offer in page.items {
-            let Some(class) = self.class_for(&offer.value, offer.is_limited) else {
+            let Some(class) = self.class_for(offer.order.0, &offer.value, offer.is_limited) else {
                 outside.get_or_insert(Edge::At(offer.order, false));
                 continue;
             };
@@ -328,6 +324,10 @@ impl Line {
                 continue;
             };
             let is_known = window.edge.covers(&offer.order);
+            if is_known && page.passed_by.contains(&offer.order) {
+                // What the page left out may reach beyond the edge.
+                full.insert(Arc::clone(&class));
+            }
             if is_known || !lies_inside(&window.edge) || full.contains(&class) {
                 continue;
             }
@@ -352,13 +352,15 @@ impl Line {
         }
         self.wanted.take_if(|edge| lies_inside(edge));
         self.barren = if brought > 0 { 0 } else { self.barren + 1 };
-        if self.barren > 0 && self.classes.len() < CLASSES_MAX {
+        if (self.barren > 0 || self.ageing.is_some()) && self.has_room() {
             // What comes later in the line is passed by once, not each time that somebody asks.
             self.want(Some(self.edge.clone()));
         }
         for offer in loading.offered {
             self.offer(offer);
         }
+        // A class that has run out must not wait until all others have.
+        self.want_short(|_| true);
         if self.heads.is_empty() {
             self.want_more(|_| true);
         }
@@ -386,15 +388,19 @@ impl Line {
 
     /// Wants what the store may still hold of `classes`, and of those that are not in memory.
     fn want_more(&mut self, classes: impl Fn(&Class) -> bool) {
+        self.want_short(classes);
+        if self.has_room() {
+            self.want(Some(self.edge.clone()));
+        }
+    }
+
+    fn want_short(&mut self, classes: impl Fn(&Class) -> bool) {
         let is_short = |(class, w): &(&Arc<Class>, &Window)| {
             w.items.is_empty() && w.held.is_none() && classes(class)
         };
         let short = self.classes.iter().filter(is_short);
         let known = short.map(|(_, w)| &w.edge).min().cloned();
         self.want(known);
-        if self.classes.len() < CLASSES_MAX {
-            self.want(Some(self.edge.clone()));
-        }
     }
 
     fn want(&mut self, from: Option<Edge>) {

@@ -16,7 +16,7 @@ use punctual_base::ids::{QueueNo, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{
-    AdminCommand, AdvanceRetention, AdvanceWatermarks, PauseScope, PutKey, SetPause,
+    AdminCommand, AdvanceRetention, AdvanceWatermarks, PauseScope, PromoteParked, PutKey, SetPause,
 };
 use punctual_model::command::control::EndHolds;
 use punctual_model::due::{DueEntry, Level};
@@ -227,45 +227,52 @@ fn names(replica: &Replica, chosen: Vec<(TenantNo, String)>) -> Vec<(TenantId, S
     chosen.into_iter().filter_map(name).collect()
 }
 
-/// Repeats the limits of keys whose parked work could go, which makes apply promote more of it; at most
-/// [`PROMOTE_MAX`] keys.
+/// Whether work is parked at a key that would let one more lease begin.
+#[must_use]
+pub fn has_free_slot(resident: &Resident, name: &(TenantNo, String)) -> bool {
+    let used = resident.key_leased.get(name).copied().unwrap_or(0);
+    resident.keys.get(name).is_some_and(|state| {
+        let wanted = used.saturating_add(state.reserved.max(1));
+        state.parked > 0
+            && state.paused.is_none()
+            && state.max_leased.is_none_or(|max| wanted <= max)
+    })
+}
+
+/// Makes apply promote more of the parked work that could go; at most [`PROMOTE_MAX`] keys.
 #[must_use]
 pub fn promotions(resident: &Resident) -> Vec<AdminCommand> {
-    let mut commands = Vec::new();
-    for ((tenant, key), state) in &resident.keys {
-        let used = || {
-            resident
-                .key_leased
-                .get(&(*tenant, key.clone()))
-                .copied()
-                .unwrap_or(0)
-        };
-        if state.parked == 0 || state.max_leased.is_some_and(|max| used() >= max) {
-            continue;
-        }
-        let Some(row) = resident.tenants.get(tenant) else {
-            continue;
-        };
-        commands.push(AdminCommand::PutKey(PutKey {
-            tenant: row.id.clone(),
-            key: key.clone(),
-            max_leased: state.max_leased,
-            rate: state.rate,
-        }));
-        if commands.len() >= PROMOTE_MAX {
-            break;
-        }
-    }
-    commands
+    let keys = resident
+        .keys
+        .iter()
+        .filter(|(name, state)| state.parked > 0 && has_free_slot(resident, name));
+    let commands = keys.filter_map(|((tenant, key), state)| {
+        let (tenant, key) = (resident.tenants.get(tenant)?.id.clone(), key.clone());
+        Some(match resident.cluster.level() {
+            // Older members know no other way than to repeat the limits, which undoes a change that is under way.
+            ..2 => AdminCommand::PutKey(PutKey {
+                tenant,
+                key,
+                max_leased: state.max_leased,
+                rate: state.rate,
+            }),
+            _ => AdminCommand::PromoteParked(PromoteParked { tenant, key }),
+        })
+    });
+    commands.take(PROMOTE_MAX).collect()
 }
 
 /// The command that lifts a pause whose time is over.
 #[must_use]
 pub fn lift(scope: PauseScope) -> AdminCommand {
-    AdminCommand::SetPause(SetPause { scope, pause: None })
+    AdminCommand::SetPause(SetPause {
+        scope,
+        pause: None,
+        ramp: None,
+    })
 }
 
-/// Pauses of cluster, tenants, queues and kinds that end by themselves: the earliest end, and those that are over.
+/// Pauses of cluster, tenants, queues, kinds and keys that end by themselves: the earliest end, and those that are over.
 #[must_use]
 pub fn timed_pauses(resident: &Resident, now: Timestamp) -> (Option<Timestamp>, Vec<PauseScope>) {
     let mut next: Option<Timestamp> = None;
@@ -292,6 +299,16 @@ pub fn timed_pauses(resident: &Resident, now: Timestamp) -> (Option<Timestamp>, 
     }
     for (kind, pause) in &resident.cluster.paused_kinds {
         look(Some(pause), PauseScope::Kind(kind.clone()));
+    }
+    for ((tenant, key), state) in resident
+        .keys
+        .iter()
+        .filter(|(_, state)| state.paused.is_some())
+    {
+        if let Some(row) = resident.tenants.get(tenant) {
+            let (tenant, key) = (row.id.clone(), key.clone());
+            look(state.paused.as_deref(), PauseScope::Key { tenant, key });
+        }
     }
     (next, over)
 }

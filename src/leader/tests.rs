@@ -48,6 +48,8 @@ fn template() -> JobTemplate {
         retry: RetryPolicy::default(),
         timeouts: Timeouts::default(),
         notify: None,
+        key_slots: None,
+        prefers: None,
     }
 }
 

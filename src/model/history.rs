@@ -116,6 +116,8 @@ pub struct ChosenId {
 pub struct UniqueHolder {
     /// The open execution.
     pub execution: ExecutionId,
+    /// The one that waits for its end, and holds the key then.
+    pub next: Option<ExecutionId>,
 }
 
 /// Dead letters of one tenant that failed alike, in one bucket of history.

@@ -44,6 +44,8 @@ pub struct Lease {
     /// Last progress (JSON text, at most 16 KiB); empty: none yet under this lease.
     #[serde(with = "serde_bytes")]
     pub progress: Vec<u8>,
+    /// Slots of its concurrency key that it takes; `None`: one.
+    pub key_slots: Option<u32>,
 }
 
 impl Lease {

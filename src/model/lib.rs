@@ -35,3 +35,4 @@ pub mod retention;
 pub mod rows;
 pub mod schedule;
 pub mod tenant;
+pub mod throttle;

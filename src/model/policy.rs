@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::execution::Labels;
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{Misfire, PastPolicy};
 
@@ -105,6 +106,15 @@ pub struct Timeouts {
     pub attempt: Option<Millis>,
     /// From first lease to final state.
     pub total: Option<Millis>,
+}
+
+/// Keeps ready work for some workers, for a time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Preference {
+    /// What they show.
+    pub labels: Labels,
+    /// From the time of its place in the line until any worker may have it.
+    pub wait: Millis,
 }
 
 /// The misfire policy of a schedule.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::policy::{PauseInfo, RateLimit};
+use crate::policy::{PauseInfo, RateLimit, RetryPolicy, Timeouts};
 use punctual_base::ids::{QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::QueueOrder;
@@ -28,6 +28,20 @@ pub struct QueueSpec {
     pub allowed_tenants: Option<BTreeSet<TenantId>>,
     /// How long final executions are kept: succeeded ones, others, dead letters. `None`: the cluster's default.
     pub retention: QueueRetention,
+    /// Slots of each concurrency key that has no `max_leased` of its own; `None`: no bound.
+    pub max_leased_per_key: Option<u32>,
+    /// Waiting so long counts as one priority more; `None`: priorities are strict.
+    pub ageing: Option<Millis>,
+    /// What the API fills into requests; apply does not read it.
+    pub defaults: Option<Box<QueueDefaults>>,
+}
+
+/// Settings for work that names none of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueDefaults {
+    pub priority: Option<u8>,
+    pub retry: Option<RetryPolicy>,
+    pub timeouts: Option<Timeouts>,
 }
 
 /// Retention of final executions; `None`: the cluster's default.
@@ -105,4 +119,8 @@ pub struct KeyState {
     pub rate_tat_ns: u64,
     /// Executions parked. (Leases of the key are counted from the live leases, not here.)
     pub parked: u64,
+    /// Paused: nothing of it is granted.
+    pub paused: Option<Box<PauseInfo>>,
+    /// Slots that an execution was refused. No lease begins until so many are free, or smaller work would overtake it for ever.
+    pub reserved: u32,
 }

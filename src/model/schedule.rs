@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use crate::due::DueKey;
 use crate::execution::{Execution, ExecutionState};
 use crate::notice::{Alarm, NoticeEvent, Notify, Told};
-use crate::policy::{MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, RetryPolicy, Timeouts};
+use crate::policy::{
+    MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, Preference, RetryPolicy, Timeouts,
+};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo};
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
@@ -48,6 +50,10 @@ pub struct JobTemplate {
     pub timeouts: Timeouts,
     /// What is told of its executions, and of the schedule itself.
     pub notify: Option<Notify>,
+    /// Slots of its concurrency key that a lease takes; `None`: one.
+    pub key_slots: Option<u32>,
+    /// Workers that get it first.
+    pub prefers: Option<Box<Preference>>,
 }
 
 /// What a person defines. Counted by `generation`; firing never changes it.

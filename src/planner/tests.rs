@@ -29,6 +29,8 @@ fn spec(rule: RuleSpec) -> ScheduleSpec {
         retry: RetryPolicy::default(),
         timeouts: Timeouts::default(),
         notify: None,
+        key_slots: None,
+        prefers: None,
     };
     ScheduleSpec::new(template, rule)
 }

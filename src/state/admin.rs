@@ -10,7 +10,7 @@ mod objects;
 mod pauses;
 mod tokens;
 
-pub(super) use pauses::may_lift;
+pub(super) use pauses::{may_lift, owner_of};
 
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
@@ -211,12 +211,12 @@ impl Apply for RaiseLevel {
 }
 
 /// The answer to a write of anything but a schedule or an execution.
-const fn written(written: Written, revision: Revision) -> Outcome {
+pub(super) const fn written(written: Written, revision: Revision) -> Outcome {
     Outcome::Written { written, revision }
 }
 
 /// Tells the leader that limits, pauses or weights are not what they were.
-fn review(context: &mut Context<'_>) {
+pub(super) fn review(context: &mut Context<'_>) {
     context.effects.push(Effect::ReviewAdmission);
 }
 

@@ -52,7 +52,7 @@ pub(super) struct NewExecution {
     pub(super) template: JobTemplate,
     /// When it may become ready; at or before log time: at once.
     pub(super) due_at: Timestamp,
-    /// Unique key, which the caller has found to be free.
+    /// Unique key, which the caller has found to be free, or to be held by the one that it waits for.
     pub(super) unique_key: Option<String>,
     /// W3C trace context of the creator.
     pub(super) traceparent: Option<String>,
@@ -197,10 +197,18 @@ fn store_apart(context: &mut Context<'_>, execution: &mut Execution) -> Result<(
         context.put(Family::Keys, key, &row)?;
     }
     if let Some(unique) = &execution.unique_key {
-        let row = UniqueHolder {
-            execution: execution.id.clone(),
-        };
         let key = keys::unique(execution.tenant, unique);
+        let id = execution.id.clone();
+        let row = match context.get::<UniqueHolder>(Family::Keys, &key)? {
+            Some(held) => UniqueHolder {
+                next: Some(id),
+                ..held
+            },
+            None => UniqueHolder {
+                execution: id,
+                next: None,
+            },
+        };
         context.put(Family::Keys, key, &row)?;
     }
     Ok(())

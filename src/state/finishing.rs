@@ -23,7 +23,7 @@ use punctual_model::due::DueKind;
 use punctual_model::execution::{
     Cause, Execution, ExecutionState, FinalExecution, FinalReason, RESULT_MAX, StoredPayload,
 };
-use punctual_model::history::{ChosenId, LedgerRow};
+use punctual_model::history::{ChosenId, LedgerRow, UniqueHolder};
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::{
     RECENT_MAX, RecentOutcome, Schedule, ScheduleState, ScheduleStatus,
@@ -208,7 +208,25 @@ fn let_go_of_keys(
     place: Place,
 ) -> Result<(), Fault> {
     if let Some(unique) = &execution.unique_key {
-        context.delete(Family::Keys, keys::unique(execution.tenant, unique));
+        let key = keys::unique(execution.tenant, unique);
+        // Of two that share a key one waits for the other, so the end of any other reads nothing.
+        let is_alone = execution.dependents.is_empty() && execution.awaited.is_none();
+        let holder: Option<UniqueHolder> = match is_alone {
+            true => None,
+            false => context.get(Family::Keys, &key)?,
+        };
+        let both = holder.and_then(|row| Some([row.execution, row.next?]));
+        match both.into_iter().flatten().find(|id| *id != execution.id) {
+            Some(execution) => context.put(
+                Family::Keys,
+                key,
+                &UniqueHolder {
+                    execution,
+                    next: None,
+                },
+            )?,
+            None => context.delete(Family::Keys, key),
+        }
     }
     if execution.chosen_id {
         let row = ChosenId {
@@ -237,7 +255,7 @@ pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), F
         schedule: execution.occurrence.as_ref().map(|o| o.schedule.clone()),
     });
     match &execution.template.concurrency_key {
-        Some(name) if ended.was_offered => parking::fill_slot(context, execution.tenant, name),
+        Some(name) if ended.was_offered => parking::fill_slot(context, execution.tenant, name, 1),
         _ => Ok(()),
     }
 }

@@ -13,9 +13,9 @@
 
 use crate::apply::{Apply, Verdict};
 use crate::context::{Context, Counted};
-use crate::limits;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
+use crate::{limits, parking};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
@@ -75,6 +75,9 @@ fn grant_one(
     }
     let spending = match limits::admit(context, &execution) {
         Ok(spending) => spending,
+        Err(GrantRefusal::KeyFull) if !context.may_park(&execution) => {
+            return Ok(Err(GrantRefusal::Throttled));
+        }
         Err(why) => {
             if why == GrantRefusal::KeyFull && !execution.parked {
                 context.park_ready(&mut execution)?;
@@ -83,6 +86,9 @@ fn grant_one(
             return Ok(Err(why));
         }
     };
+    if !parking::take_or_reserve(context, &execution) {
+        return Ok(Err(GrantRefusal::Throttled));
+    }
     limits::spend(context, &execution, spending);
     context.withdraw(&execution, true)?;
     context.count(execution.queue, execution.tenant, Counted::Leased, 1)?;
@@ -158,6 +164,7 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
         confirm_by_at: command.start_confirmation.map(|d| now.plus(d)),
         cancel_requested: false,
         progress: Vec::new(),
+        key_slots: execution.template.key_slots,
     }
 }
 

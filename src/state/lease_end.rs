@@ -103,6 +103,7 @@ pub(super) fn end(
     };
     context.delete(Family::Live, keys::lease(tenant, &lease.execution));
     context.count(lease.queue, tenant, Counted::Leased, -1)?;
+    let freed = parking::give_back(context, &lease);
     let next = settle(context, &mut execution, &lease, &end, is_spared)?;
     let is_cut = end.truncated || end.error.len() > NOTE_MAX;
     // A field of level 2, see `punctual_base::record`.
@@ -148,7 +149,7 @@ pub(super) fn end(
         }
     };
     if let Some(name) = &lease.concurrency_key {
-        parking::fill_slot(context, tenant, name)?;
+        parking::fill_slot(context, tenant, name, freed)?;
     }
     Ok(after)
 }

@@ -59,6 +59,7 @@ mod schedules;
 mod tenant_deletion;
 #[cfg(test)]
 mod testkit;
+mod throttles;
 #[cfg(test)]
 mod write_budget;
 

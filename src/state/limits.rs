@@ -7,9 +7,9 @@
 //!    beside them.
 //! 3. Rates are decided on log time alone, with one u64 of nanoseconds a limit.
 
-use crate::brakes;
 use crate::context::Context;
 use crate::gates::{self, Gate, Subject};
+use crate::{brakes, throttles};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::GrantRefusal;
 use punctual_model::execution::Execution;
@@ -50,9 +50,17 @@ pub(super) fn admit(
 /// What a grant is told that meets a gate.
 pub(super) const fn refusal(gate: Gate) -> GrantRefusal {
     match gate {
-        Gate::ClusterPause | Gate::TenantPause | Gate::QueuePause | Gate::KindPause => {
-            GrantRefusal::Paused
-        }
+        Gate::ClusterPause
+        | Gate::TenantPause
+        | Gate::QueuePause
+        | Gate::KindPause
+        | Gate::KeyPause => GrantRefusal::Paused,
+        Gate::QueueKeyLimit
+        | Gate::ClusterThrottle
+        | Gate::TenantThrottle
+        | Gate::QueueThrottle
+        | Gate::KindThrottle
+        | Gate::KeyThrottle => GrantRefusal::Throttled,
         Gate::QueueAccess => GrantRefusal::NotAllowed,
         Gate::QueueBrake | Gate::KindBrake | Gate::KeyBrake => GrantRefusal::Braked,
         Gate::KeyLimit | Gate::KeyRate => GrantRefusal::KeyFull,
@@ -100,6 +108,7 @@ fn admit_rates(context: &Context<'_>, execution: &Execution) -> Result<Spending,
 /// Spends what [`admit`] found.
 pub(super) fn spend(context: &mut Context<'_>, execution: &Execution, spending: Spending) {
     brakes::spend(context, execution);
+    throttles::spend(context, execution);
     if let Some(tat_ns) = spending.queue
         && let Some(row) = context.queue_mut(execution.queue)
     {

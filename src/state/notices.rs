@@ -210,6 +210,8 @@ pub(crate) fn template(notify: &Notify, payload: Vec<u8>) -> JobTemplate {
         retry: RetryPolicy::default(),
         timeouts: Timeouts::default(),
         notify: None,
+        key_slots: None,
+        prefers: None,
     }
 }
 

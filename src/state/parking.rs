@@ -4,15 +4,18 @@
 //! 1. Promoting too many is harmless (a grant that finds the key full parks it again); promoting none that may run while
 //!    slots are free would leave work standing.
 //! 2. What is held by something of its own waits there, in its ready line, and not in front of others at the key.
+//! 3. Slots are reserved only while the key has a live lease, so a reservation whose execution is gone ends by itself.
 
 use std::ops::ControlFlow;
 
 use crate::context::Context;
+use crate::gates::{Gate, Hold, Subject};
 use crate::limits;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::command::outcome::Effect;
 use punctual_model::execution::Execution;
+use punctual_model::lease::Lease;
 use punctual_store::{Direction, Family, KeyRange, View, keys};
 
 impl Context<'_> {
@@ -31,7 +34,49 @@ impl Context<'_> {
 /// Executions that are held by something of their own and pass on to their lines for the sake of one slot.
 const HELD_MAX: u32 = 4;
 
-/// Lets the first of a parked line that may run take a slot that has come free. Called when a lease of the key ends, or
+/// Whether all slots that an execution takes are free; the gates have looked for one. If not, they are reserved. One that takes
+/// more than there are runs alone.
+pub(super) fn take_or_reserve(context: &mut Context<'_>, execution: &Execution) -> bool {
+    let Some(key) = &execution.template.concurrency_key else {
+        return true;
+    };
+    let (state, name) = (&*context.state, (execution.tenant, key.clone()));
+    let is_short = |slots: &u32| {
+        let more = u64::from(slots.saturating_sub(1));
+        let look = |gate: &Gate| gate.look(state, context.now, Subject::of(execution), more);
+        Gate::OF_SLOTS
+            .iter()
+            .any(|gate| matches!(look(gate), Some(Hold::Full { used: 1.., .. })))
+    };
+    let reserved = execution.template.key_slots.filter(is_short).unwrap_or(0);
+    if reserved != state.keys.get(&name).map_or(0, |row| row.reserved) {
+        context.key_mut(name.0, key).reserved = reserved;
+    }
+    reserved == 0
+}
+
+/// Ends a reservation with the last lease of its key. Answers how many slots of `ended` are for parked work: none while they
+/// are reserved.
+pub(super) fn give_back(context: &mut Context<'_>, ended: &Lease) -> u32 {
+    let Some(key) = &ended.concurrency_key else {
+        return 0;
+    };
+    let name = (ended.tenant, key.clone());
+    if context
+        .state
+        .keys
+        .get(&name)
+        .is_none_or(|row| row.reserved == 0)
+    {
+        return ended.key_slots.unwrap_or(1);
+    }
+    if !context.state.key_leased.contains_key(&name) {
+        context.key_mut(name.0, key).reserved = 0;
+    }
+    0
+}
+
+/// Lets the first of a parked line that may run take `slots` that have come free. Called when a lease of the key ends, or
 /// when an execution that was offered leaves its line without one.
 ///
 /// # Errors
@@ -40,10 +85,11 @@ pub(super) fn fill_slot(
     context: &mut Context<'_>,
     tenant: TenantNo,
     key: &str,
+    slots: u32,
 ) -> Result<(), Fault> {
-    let wanted = context.free_slots(tenant, key).min(1);
-    if !promote_heads(context, tenant, key, (wanted, wanted + HELD_MAX))? {
-        // A command ends many leases, so the walk is short; the leader repeats the key's limits, which goes on with it.
+    let wanted = context.free_slots(tenant, key).min(slots);
+    if !promote_heads(context, tenant, key, (wanted, 1 + HELD_MAX))? {
+        // A command ends many leases, so the walk is short; the leader goes on with it.
         context.effects.push(Effect::ReviewAdmission);
     }
     Ok(())

@@ -160,14 +160,30 @@ impl<'a> Reader<'a> {
         Ok(found.map(|(_, _, done)| Found::Final(Box::new(done))))
     }
 
-    /// The open execution that holds a unique key.
+    /// The open execution that holds a unique key, and the one that waits for it.
     ///
     /// # Errors
     /// Any [`Fault`] of reading or decoding.
-    pub fn unique_holder(&self, tenant: TenantNo, key: &str) -> Result<Option<ExecutionId>, Fault> {
+    pub fn unique_holders(&self, tenant: TenantNo, key: &str) -> Result<Vec<ExecutionId>, Fault> {
         let found: Option<UniqueHolder> =
             read(self.store, Family::Keys, &keys::unique(tenant, key))?;
-        Ok(found.map(|holder| holder.execution))
+        let both = |row: UniqueHolder| std::iter::once(row.execution).chain(row.next);
+        Ok(found.into_iter().flat_map(both).collect())
+    }
+
+    /// The highest priority in a ready line.
+    ///
+    /// # Errors
+    /// Any [`Fault`] of reading.
+    pub fn top_priority(&self, queue: QueueNo, tenant: TenantNo) -> Result<Option<u8>, Fault> {
+        let prefix = keys::ready_line(queue, tenant);
+        let (range, mut first) = (KeyRange::prefix(&prefix), None);
+        self.store
+            .scan(Family::Lines, &range, Direction::Forward, &mut |key, _| {
+                first = key.get(prefix.len()..).and_then(keys::decode_line_order);
+                ControlFlow::Break(())
+            })?;
+        Ok(first.map(|(priority, ..)| priority))
     }
 
     /// The stored answer under an idempotency key, if it is still kept, and until when it is.

@@ -27,6 +27,7 @@ mod retries;
 mod schedules;
 mod tenant_deletion;
 mod tests;
+mod throttles;
 mod tokens;
 mod trails;
 
@@ -38,7 +39,7 @@ use punctual_model::access::Token;
 use punctual_model::almanac::{Calendar, Zones};
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
-use punctual_model::command::admin::AdminCommand;
+use punctual_model::command::admin::{AdminCommand, PauseScope};
 use punctual_model::command::control::ControlCommand;
 use punctual_model::command::executions::ExecutionCommand;
 use punctual_model::command::leases::LeaseCommand;
@@ -51,10 +52,11 @@ use punctual_model::execution::{Execution, FinalExecution};
 use punctual_model::history::{AuditRecord, LedgerRow};
 use punctual_model::lease::Lease;
 use punctual_model::operation::Operation;
-use punctual_model::policy::RateLimit;
+use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_model::queue::{DeletedQueue, Queue, QueueSpec};
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_model::tenant::{Tenant, TenantSpec};
+use punctual_model::throttle::Throttle;
 
 type Answer = Result<Outcome, Refusal>;
 
@@ -92,6 +94,8 @@ struct Limits {
     max_leased: Option<u32>,
     rate: Option<RateLimit>,
     tat_ns: u64,
+    paused: Option<PauseInfo>,
+    reserved: u32,
 }
 
 /// A row of history.
@@ -137,6 +141,7 @@ struct Model {
     deleted_queues: BTreeMap<u32, DeletedQueue>,
     tokens: BTreeMap<String, Token>,
     limits: Named<Limits>,
+    throttles: BTreeMap<PauseScope, Throttle>,
     brakes: BTreeMap<BrakeScope, Brake>,
     schedules: Named<Planned>,
     calendars: Named<Calendar>,
@@ -185,6 +190,7 @@ impl Model {
             deleted_queues: BTreeMap::new(),
             tokens: BTreeMap::new(),
             limits: Named::new(),
+            throttles: BTreeMap::new(),
             brakes: BTreeMap::new(),
             schedules: Named::new(),
             calendars: Named::new(),

@@ -7,7 +7,7 @@
 //! 2. Effects are delivered after the entry is in the store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -25,6 +25,7 @@ use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_model::command::codec;
 use punctual_model::command::outcome::{Effect, Outcome};
+use punctual_model::queue::QueueDefaults;
 use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::value;
 use punctual_store::{Checkpoint, Family, Staging, StateStore, View, WriteBatch, keys};
@@ -65,6 +66,8 @@ pub struct Replica {
     resident: RwLock<Resident>,
     sink: RwLock<Arc<dyn EffectSink>>,
     durable: AtomicU64,
+    /// Whether any queue has defaults: without one a submission need not wait for apply to learn that.
+    has_defaults: AtomicBool,
     unflushed_commands: AtomicU64,
     /// Whoever runs the node calls [`Digests::step`].
     pub digests: Digests,
@@ -80,6 +83,7 @@ impl Replica {
         let durable = resident.applied.position.map_or(0, |p| p.index);
         Ok(Self {
             store,
+            has_defaults: AtomicBool::new(!resident.with_defaults.is_empty()),
             resident: RwLock::new(resident),
             sink: RwLock::new(Arc::new(NoEffects)),
             durable: AtomicU64::new(durable),
@@ -113,6 +117,27 @@ impl Replica {
         let resident = self.resident();
         let token = token_of(&resident);
         (self.store.snapshot(), resident.applied.now, token)
+    }
+
+    /// What work of a queue gets where it says nothing.
+    #[must_use]
+    #[track_caller]
+    pub fn defaults_of(&self, queue: &str) -> Option<Box<QueueDefaults>> {
+        if !self.has_defaults.load(Ordering::Acquire) {
+            return None;
+        }
+        let resident = self.resident();
+        resident
+            .queues
+            .get(resident.queue_numbers.get(queue)?)?
+            .spec
+            .defaults
+            .clone()
+    }
+
+    fn note_defaults(&self, resident: &Resident) {
+        self.has_defaults
+            .store(!resident.with_defaults.is_empty(), Ordering::Release);
     }
 
     /// Commands applied since the last flush.
@@ -166,6 +191,7 @@ impl Replica {
         let applied = apply_batch(&mut resident, base, position, &batch)?;
         self.store.write(applied.writes)?;
         self.digests.mark(before, &resident, self.store.as_ref());
+        self.note_defaults(&resident);
         let token = token_of(&resident);
         drop(resident);
         let count = width::to_u64(batch.commands.len());
@@ -269,6 +295,7 @@ impl Machine for Replica {
         self.digests.forget();
         self.store.install(staged)?;
         *resident = Resident::load(self.store.as_ref() as &dyn View)?;
+        self.note_defaults(&resident);
         let applied = resident.as_applied();
         drop(resident);
         self.durable

@@ -24,11 +24,13 @@ use punctual_model::access::{SecretHash, Token};
 use punctual_model::almanac::Almanac;
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::{AppliedRow, ClusterState, Position};
+use punctual_model::command::admin::PauseScope;
 use punctual_model::feed::FeedState;
 use punctual_model::lease::Lease;
 use punctual_model::operation::{Operation, OperationId};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue, QueueSpec};
 use punctual_model::tenant::{Tenant, TenantSpec, TenantUsage};
+use punctual_model::throttle::Throttle;
 use punctual_store::keys;
 use punctual_store::value::{self, Stored};
 use punctual_store::{Direction, Family, KeyRange, View};
@@ -81,11 +83,15 @@ pub struct Resident {
     pub counts: BTreeMap<(QueueNo, TenantNo), LineCounts>,
     /// Concurrency keys with a limit or with something parked.
     pub keys: BTreeMap<(TenantNo, String), KeyState>,
+    /// Throttles and ramps; some may be over.
+    pub throttles: BTreeMap<PauseScope, Throttle>,
+    /// Derived: queues that have `defaults`.
+    pub with_defaults: BTreeSet<QueueNo>,
     /// Live leases.
     pub leases: BTreeMap<LeaseKey, Lease>,
     /// Derived: sums of `counts` by queue, without those that are all zero.
     pub queue_totals: BTreeMap<QueueNo, QueueTotals>,
-    /// Derived: live leases by concurrency key.
+    /// Derived: slots in use by concurrency key.
     pub key_leased: BTreeMap<(TenantNo, String), u32>,
     /// Derived: live leases by the claim that got them.
     pub claims: BTreeMap<(WorkerId, String), BTreeSet<LeaseKey>>,
@@ -146,20 +152,27 @@ impl Resident {
             state.counts.insert(line, row);
             Ok(())
         })?;
-        each(view, Family::Meta, keys::KEY_STATE, |key, row: KeyState| {
-            let name = key.get(4..).and_then(|n| std::str::from_utf8(n).ok());
-            let name = name.ok_or_else(|| Fault::corrupt("concurrency key name"))?;
-            state
-                .keys
-                .insert((TenantNo(number(key, 0)?), name.to_owned()), row);
-            Ok(())
-        })?;
+        state.load_limits(view)?;
         each(view, Family::Live, keys::LEASE, |_, row: Lease| {
             state.insert_lease(row);
             Ok(())
         })?;
         state.ensure_defaults();
         Ok(state)
+    }
+
+    fn load_limits(&mut self, view: &dyn View) -> Result<(), Fault> {
+        each(view, Family::Meta, keys::KEY_STATE, |key, row: KeyState| {
+            let name = key.get(4..).and_then(|n| std::str::from_utf8(n).ok());
+            let name = name.ok_or_else(|| Fault::corrupt("concurrency key name"))?;
+            self.keys
+                .insert((TenantNo(number(key, 0)?), name.to_owned()), row);
+            Ok(())
+        })?;
+        each(view, Family::Meta, keys::THROTTLE, |_, row: Throttle| {
+            self.throttles.insert(row.scope.clone(), row);
+            Ok(())
+        })
     }
 
     /// Tenant and queue `default` exist in every state.
@@ -198,6 +211,9 @@ impl Resident {
     /// Adds or replaces a queue.
     pub fn insert_queue(&mut self, no: QueueNo, row: Queue) {
         self.queue_numbers.insert(row.id.clone(), no);
+        if row.spec.defaults.is_some() {
+            self.with_defaults.insert(no);
+        }
         self.queues.insert(no, row);
     }
 
@@ -258,7 +274,7 @@ impl Resident {
             *self
                 .key_leased
                 .entry((lease.tenant, name.clone()))
-                .or_default() += 1;
+                .or_default() += lease.key_slots.unwrap_or(1);
         }
         if let Some(request) = &lease.request_id {
             let claim = (lease.worker.clone(), request.clone());
@@ -277,7 +293,7 @@ impl Resident {
         if let Some(name) = &lease.concurrency_key {
             let slot = (lease.tenant, name.clone());
             if let Some(count) = self.key_leased.get_mut(&slot) {
-                *count = count.saturating_sub(1);
+                *count = count.saturating_sub(lease.key_slots.unwrap_or(1));
                 if *count == 0 {
                     self.key_leased.remove(&slot);
                 }

@@ -18,7 +18,9 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{OperationId, TenantId, TenantNo};
 use punctual_base::time::Millis;
 use punctual_model::brake::BrakeScope;
-use punctual_model::command::admin::{AdminCommand, DeleteTenant, PauseScope};
+use punctual_model::command::admin::{
+    AdminCommand, DeleteTenant, PauseScope, PutThrottle, SetPause,
+};
 use punctual_model::command::control::{ControlCommand, ControlRefusal};
 use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::operations::{CreateOperation, OperationCommand};
@@ -58,8 +60,11 @@ pub(crate) fn refusal(
             return refusal(context, &force.write.command(), body);
         }
         Command::Admin(AdminCommand::PutTenant(put)) => context.tenant(&put.tenant).ok(),
-        Command::Admin(AdminCommand::SetPause(set)) => match &set.scope {
-            PauseScope::Tenant(id) => context.tenant(id).ok(),
+        Command::Admin(
+            AdminCommand::SetPause(SetPause { scope, .. })
+            | AdminCommand::PutThrottle(PutThrottle { scope, .. }),
+        ) => match scope {
+            PauseScope::Tenant(id) | PauseScope::Key { tenant: id, .. } => context.tenant(id).ok(),
             _ => body.tenant(state),
         },
         _ => body.tenant(state),
@@ -287,6 +292,17 @@ fn remove_tenant(context: &mut Context<'_>, no: TenantNo, name: &TenantId) -> Re
         .collect();
     for scope in &brakes {
         context.remove_brake(scope);
+    }
+    let is_its = |scope: &&PauseScope| matches!(scope, PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. } if tenant == name);
+    let throttles: Vec<_> = context
+        .state
+        .throttles
+        .keys()
+        .filter(is_its)
+        .cloned()
+        .collect();
+    for scope in &throttles {
+        context.remove_throttle(scope);
     }
     context
         .cluster_mut()

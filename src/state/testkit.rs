@@ -384,6 +384,8 @@ pub(crate) fn template() -> JobTemplate {
         retry: retry(),
         timeouts: Timeouts::default(),
         notify: None,
+        key_slots: None,
+        prefers: None,
     }
 }
 

@@ -13,6 +13,7 @@ pub use {almanac::*, trails::*};
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::brake::BrakeScope;
+use punctual_model::command::admin::PauseScope;
 use punctual_model::retention::RetentionClass;
 use punctual_model::schedule::SkipReason;
 
@@ -41,6 +42,8 @@ pub const BRAKE: u8 = b'b';
 pub const COUNTS: u8 = b'c';
 /// First byte of a concurrency key's state in `meta`.
 pub const KEY_STATE: u8 = b'K';
+/// First byte of a throttle in `meta`.
+pub const THROTTLE: u8 = b'w';
 /// First byte of a schedule's definition in `live`.
 pub const SCHEDULE: u8 = b'S';
 /// First byte of a schedule's status in `live`.
@@ -120,6 +123,13 @@ pub fn deleted_queue(no: QueueNo) -> Vec<u8> {
 #[must_use]
 pub fn token(id: &TokenId) -> Vec<u8> {
     [&[TOKEN], id.as_str().as_bytes()].concat()
+}
+
+/// `meta`: a throttle.
+#[must_use]
+pub fn throttle(scope: &PauseScope) -> Vec<u8> {
+    let (noun, name) = scope.words();
+    [&[THROTTLE], noun.as_bytes(), &[0], name.as_bytes()].concat()
 }
 
 /// `meta`: a brake.

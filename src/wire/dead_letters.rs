@@ -1,9 +1,9 @@
-//! Dead letters by what went wrong.
+//! Dead letters by what went wrong, and calls about many of them.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Instant;
+use crate::{Instant, ItemStatus, Operation, OperationFilter};
 
 /// Dead letters of a tenant that failed alike: the same type of error, and the same first line but for numbers, ids and quoted
 /// text.
@@ -42,4 +42,39 @@ pub struct DeadLetterGroups {
     pub items: Vec<DeadLetterGroup>,
     /// These are all of them, with all that they count.
     pub complete: bool,
+}
+
+/// Body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct DeadLetterChoice {
+    /// Ids of dead letters, at most 1,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub execution_ids: Option<Vec<String>>,
+    /// Begins an operation on all that match, at the default pace; `POST /v1/operations` takes another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter: Option<OperationFilter>,
+    /// Why, in words for people; at most 1 KiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+/// What became of one dead letter.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct DeadLetterResult {
+    /// Id as it was sent.
+    pub execution_id: String,
+    /// Id of its replay; `null` after a discard, a refusal or a dry run.
+    pub replayed_as: Option<String>,
+    /// Status (201: replayed, 200: it was already, 204: discarded) and, when refused, why.
+    pub result: ItemStatus,
+}
+
+/// Answer of `dead-letters:replay` and `:discard`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct DeadLetterResults {
+    /// One for each id, in request order.
+    pub items: Vec<DeadLetterResult>,
+    /// The operation that a filter has begun.
+    pub operation: Option<Operation>,
 }

@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 
 use crate::{
     AttemptOutcome, CancelMode, Cause, ExecutionState, FinalReason, HttpCall, Instant, ItemStatus,
-    Json, Notify, OnConflict, Otherwise, PastPolicy, RetryPolicy, RunIf, Span, Timeouts, View,
+    Json, Notify, OnConflict, Otherwise, PastPolicy, Preference, RetryPolicy, RunIf, Span,
+    Timeouts, View,
 };
 
 /// A key that only one open execution of the tenant may hold.
@@ -63,6 +64,12 @@ pub struct SubmitExecution {
     /// Labels that a worker must show to get it, at most 32.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requires: Option<BTreeMap<String, String>>,
+    /// Slots of its concurrency key that a lease takes; left out: one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_slots: Option<u32>,
+    /// Workers that get it first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefers: Option<Preference>,
     /// How often and when a failed attempt is tried again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryPolicy>,
@@ -146,6 +153,12 @@ pub struct Execution {
     pub labels: BTreeMap<String, String>,
     /// Labels that a worker must show to get it.
     pub requires: BTreeMap<String, String>,
+    /// Slots of its concurrency key that a lease takes; left out: one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_slots: Option<u32>,
+    /// Workers that get it first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefers: Option<Preference>,
     /// How often and when a failed attempt is tried again.
     pub retry: RetryPolicy,
     /// How long it may take.
@@ -326,30 +339,4 @@ pub struct Reschedule {
     /// Why, in words for people; at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-}
-
-/// Body of `dead-letters:discard`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct DiscardDeadLetters {
-    /// Ids of dead letters, at most 1,000.
-    pub execution_ids: Vec<String>,
-    /// Why, in words for people; at most 1 KiB.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-}
-
-/// What became of one dead letter.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct DiscardResult {
-    /// Id as it was sent.
-    pub execution_id: String,
-    /// Status (204: it is gone) and, when refused, why.
-    pub result: ItemStatus,
-}
-
-/// Answer of `dead-letters:discard`; each id has a result of its own.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub struct DiscardResults {
-    /// One for each id, in request order.
-    pub items: Vec<DiscardResult>,
 }

@@ -77,11 +77,12 @@ pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
     LeaderClock, Member, TransferLeadership, Transferred,
 };
-pub use dead_letters::{DeadLetterGroup, DeadLetterGroups};
+pub use dead_letters::{
+    DeadLetterChoice, DeadLetterGroup, DeadLetterGroups, DeadLetterResult, DeadLetterResults,
+};
 pub use execution::{
-    Attempt, Cancel, CancelRequested, CancelResult, Cancelled, DiscardDeadLetters, DiscardResult,
-    DiscardResults, Execution, Replay, Reschedule, RetryNow, SubmitBatch, SubmitBatchResult,
-    SubmitExecution, SubmitResult, Unique,
+    Attempt, Cancel, CancelRequested, CancelResult, Cancelled, Execution, Replay, Reschedule,
+    RetryNow, SubmitBatch, SubmitBatchResult, SubmitExecution, SubmitResult, Unique,
 };
 pub use explain::{ExplainedGate, Explanation, WaitingWork};
 pub use feed::{Feed, FeedEvent, FeedEvents};
@@ -120,8 +121,8 @@ pub use punctual_base::vocabulary::{
     ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect,
 };
 pub use queue::{
-    Backlog, KeyLimits, KindPause, Pause, Queue, QueueRetention, QueueStats, QueueStatus,
-    TenantStats,
+    Backlog, KeyLimits, KindPause, Pause, Preference, Queue, QueueDefaults, QueueRetention,
+    QueueStats, QueueStatus, TenantStats, Throttle, ThrottleStatus,
 };
 pub use scalar::{Instant, Json, Span};
 pub use schedule::{

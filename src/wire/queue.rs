@@ -1,11 +1,11 @@
-//! Queues, concurrency keys and pauses.
+//! Queues, concurrency keys, pauses and throttles.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Instant, Paused, QueueOrder, Rate, Span};
+use crate::{Instant, Paused, QueueOrder, Rate, RetryPolicy, Span, Timeouts};
 
 /// How long final executions are kept at least; `null`: the cluster's default. History is dropped in whole classes, so a
 /// span counts as the next of 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d and 400 d. How long an execution is kept is
@@ -22,7 +22,7 @@ pub struct QueueRetention {
 }
 
 /// A named line of work, served by workers of every tenant.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Queue {
     /// Its name; must equal the one in the path.
@@ -36,6 +36,12 @@ pub struct Queue {
     pub rate: Option<Rate>,
     /// Which ready execution is granted first.
     pub order: Option<QueueOrder>,
+    /// Waiting so long counts as one priority more, without an upper end. `null`: a higher priority always goes first.
+    pub ageing: Option<Span>,
+    /// `max_leased` for each concurrency key that has none of its own. `null`: no bound.
+    pub max_leased_per_key: Option<u32>,
+    /// Settings for work that names none of its own.
+    pub defaults: Option<QueueDefaults>,
     /// Weights of tenants in this queue, 1 to 10,000; others have their own.
     pub weights: Option<BTreeMap<String, u32>>,
     /// Tenants that may use it; `null`: all.
@@ -47,6 +53,18 @@ pub struct Queue {
     /// What the server knows of it; ignored in a request.
     #[schema(read_only)]
     pub status: Option<QueueStatus>,
+}
+
+/// What a submission, or a schedule when it is written, gets for a field that it leaves out. What exists does not change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct QueueDefaults {
+    /// 0 to 9; 9 goes first.
+    pub priority: Option<u8>,
+    /// Taken as a whole, by work without any `retry`.
+    pub retry: Option<RetryPolicy>,
+    /// Taken as a whole, by work without any `timeouts`.
+    pub timeouts: Option<Timeouts>,
 }
 
 /// What the server knows of a queue.
@@ -111,17 +129,20 @@ pub struct TenantStats {
 pub struct KeyLimits {
     /// The key; must equal the one in the path.
     pub key: Option<String>,
-    /// Most live leases; the rest is parked. `null`: no bound.
+    /// Its slots: each lease takes one, or its `key_slots`; the rest waits. `null`: no bound.
     pub max_leased: Option<u32>,
     /// How many leases may be granted in a span of time; the rest waits. `null`: no bound.
     pub rate: Option<Rate>,
-    /// Live leases now. Set by the server.
+    /// Who paused it, when and why; `null`: it is not paused. Set by the server.
+    #[schema(read_only)]
+    pub paused: Option<Paused>,
+    /// Slots in use now. Set by the server.
     #[schema(read_only)]
     pub leased: Option<u64>,
-    /// Executions held back now. Set by the server.
+    /// Executions parked at `max_leased` now. Set by the server.
     #[schema(read_only)]
     pub parked: Option<u64>,
-    /// Executions that are due and not held back by the key, among the tenant's 10,000 newest open ones. Set by the server,
+    /// Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server,
     /// in reads.
     #[schema(read_only)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,7 +159,7 @@ pub struct KindPause {
     pub paused: Option<Paused>,
 }
 
-/// Body of `:pause` and `:resume` of a queue, tenant, kind or the cluster.
+/// Body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Pause {
@@ -148,4 +169,44 @@ pub struct Pause {
     /// When the pause ends by itself; not with `:resume`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Instant>,
+    /// Time in which grants come up to full speed, from 1 a second: from this resume, or from `until` of this pause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ramp: Option<Span>,
+}
+
+/// Limits that hold beside all others, for a time or until they are lifted. `{}` lifts them, and ends a ramp.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Throttle {
+    /// Most live leases (of a key: slots); not for a kind. `null`: no bound.
+    pub max_leased: Option<u64>,
+    /// How many leases may be granted in a span of time. `null`: no bound.
+    pub rate: Option<Rate>,
+    /// When both end by themselves; `null`: never.
+    pub until: Option<Instant>,
+    /// What the server knows of it; ignored in a request.
+    #[schema(read_only)]
+    pub status: Option<ThrottleStatus>,
+}
+
+/// What the server knows of a throttle.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ThrottleStatus {
+    /// What it holds: `cluster`, `tenant`, `queue`, `kind` or `key`.
+    pub scope: String,
+    /// Which one; of a key `tenant/key`.
+    pub name: String,
+    /// When the ramp after a pause is over; `null`: there is none.
+    pub ramp_ends_at: Option<Instant>,
+}
+
+/// Keeps an execution for some workers, for a time after each attempt is due. Then any worker may have it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Preference {
+    /// Labels that those workers show, 1 to 32.
+    pub labels: BTreeMap<String, String>,
+    /// How long it waits for one of them.
+    pub wait: Option<Span>,
 }

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use crate::{
     CatchUp, Cause, DayMatch, Dialect, DstGap, DstOverlap, ExecutionState, FinalReason, HttpCall,
     Instant, ItemStatus, Json, MisfirePolicy, Notify, OnCompleted, Overlap, OverlapPolicy,
-    PastPolicy, Paused, RetryPolicy, Roll, SkipReason, Span, Timeouts, View,
+    PastPolicy, Paused, Preference, RetryPolicy, Roll, SkipReason, Span, Timeouts, View,
 };
 
 /// A rule that produces executions. In a request only `rule` is required; what the server sets (`status`,
@@ -40,6 +40,12 @@ pub struct Schedule {
     pub labels: Option<BTreeMap<String, String>>,
     /// Labels that a worker must show to get its executions, at most 32.
     pub requires: Option<BTreeMap<String, String>>,
+    /// Slots of its concurrency key that a lease takes; left out: one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_slots: Option<u32>,
+    /// Workers that get its executions first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefers: Option<Preference>,
     /// When it fires: exactly one kind of rule, and how it is read.
     #[schema(required)]
     pub rule: Rule,

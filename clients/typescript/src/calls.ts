@@ -566,6 +566,16 @@ export interface CreateToken {
 /** How two restricted day fields combine. */
 export type DayMatch = "and" | "or";
 
+/** Body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`. */
+export interface DeadLetterChoice {
+  /** Ids of dead letters, at most 1,000. */
+  execution_ids?: string[] | null;
+  /** Begins an operation on all that match, at the default pace; `POST /v1/operations` takes another. */
+  filter?: OperationFilter | null;
+  /** Why, in words for people; at most 1 KiB. */
+  reason?: string | null;
+}
+
 /**
  * Dead letters of a tenant that failed alike: the same type of error, and the same first line but for numbers, ids and
  * quoted text.
@@ -603,30 +613,26 @@ export interface DeadLetterGroups {
   items: DeadLetterGroup[];
 }
 
-/** How a cron expression is read. */
-export type Dialect = "unix" | "quartz" | "eventbridge";
-
-/** Body of `dead-letters:discard`. */
-export interface DiscardDeadLetters {
-  /** Ids of dead letters, at most 1,000. */
-  execution_ids: string[];
-  /** Why, in words for people; at most 1 KiB. */
-  reason?: string | null;
-}
-
 /** What became of one dead letter. */
-export interface DiscardResult {
+export interface DeadLetterResult {
   /** Id as it was sent. */
   execution_id: string;
-  /** Status (204: it is gone) and, when refused, why. */
+  /** Id of its replay; `null` after a discard, a refusal or a dry run. */
+  replayed_as: string | null;
+  /** Status (201: replayed, 200: it was already, 204: discarded) and, when refused, why. */
   result: ItemStatus;
 }
 
-/** Answer of `dead-letters:discard`; each id has a result of its own. */
-export interface DiscardResults {
+/** Answer of `dead-letters:replay` and `:discard`. */
+export interface DeadLetterResults {
   /** One for each id, in request order. */
-  items: DiscardResult[];
+  items: DeadLetterResult[];
+  /** The operation that a filter has begun. */
+  operation: Operation | null;
 }
+
+/** How a cron expression is read. */
+export type Dialect = "unix" | "quartz" | "eventbridge";
 
 /** What happens to a local time that does not exist. */
 export type DstGap = "run_after" | "shift" | "skip";
@@ -664,6 +670,8 @@ export interface Execution {
   generation: number | null;
   /** Tells its schedule from an earlier one of the same name. */
   incarnation: number | null;
+  /** Slots of its concurrency key that a lease takes; left out: one. */
+  key_slots?: number | null;
   /** Name of the handler that a worker must have. */
   kind: string;
   /** Names and values to find it by. */
@@ -684,6 +692,8 @@ export interface Execution {
   otherwise: Otherwise | null;
   /** Given to the worker; left out in the basic view. */
   payload?: Json;
+  /** Workers that get it first. */
+  prefers?: Preference | null;
   /** 0 to 9; 9 goes first. */
   priority: number;
   /** Last progress that a worker reported, at most 16 KiB. */
@@ -753,8 +763,10 @@ export interface ExplainedGate {
   detail: string | null;
   /**
    * Its name: `due`, `backoff`, `overlap`, `after`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`,
-   * `queue_access`, `key_limit`, `queue_limit`, `tenant_limit`, `queue_brake`, `kind_brake`, `key_brake`, `queue_rate`,
-   * `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`, `completed`, `quota`. The list grows.
+   * `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`, `cluster_throttle`,
+   * `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`,
+   * `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`, `completed`, `quota`. The
+   * list grows.
    */
   gate: string;
   /** The limit that is reached. */
@@ -999,18 +1011,17 @@ export type Json = any;
 export interface KeyLimits {
   /** The key; must equal the one in the path. */
   key?: string | null;
-  /** Live leases now. Set by the server. */
+  /** Slots in use now. Set by the server. */
   leased?: number | null;
-  /** Most live leases; the rest is parked. `null`: no bound. */
+  /** Its slots: each lease takes one, or its `key_slots`; the rest waits. `null`: no bound. */
   max_leased?: number | null;
-  /** Executions held back now. Set by the server. */
+  /** Executions parked at `max_leased` now. Set by the server. */
   parked?: number | null;
+  /** Who paused it, when and why; `null`: it is not paused. Set by the server. */
+  paused?: Paused | null;
   /** How many leases may be granted in a span of time; the rest waits. `null`: no bound. */
   rate?: Rate | null;
-  /**
-   * Executions that are due and not held back by the key, among the tenant's 10,000 newest open ones. Set by the
-   * server, in reads.
-   */
+  /** Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server, in reads. */
   ready?: number | null;
 }
 
@@ -1323,7 +1334,7 @@ export interface OnCompleted {
 }
 
 /** What to do when the unique key is held by an open execution. */
-export type OnConflict = "reject" | "return_existing" | "replace";
+export type OnConflict = "reject" | "return_existing" | "replace" | "buffer_one";
 
 /** Open executions by state. They are shown for at most the first hundred; `total` is exact. */
 export interface OpenCounts {
@@ -1487,8 +1498,10 @@ export interface Overview {
 /** What to do with a one-time instant that is already past. */
 export type PastPolicy = "run" | "reject";
 
-/** Body of `:pause` and `:resume` of a queue, tenant, kind or the cluster. */
+/** Body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster. */
 export interface Pause {
+  /** From 0s to 1d. */
+  ramp?: Span | null;
   /** Why, in words for people; at most 1 KiB. */
   reason?: string | null;
   /** When the pause ends by itself; not with `:resume`. */
@@ -1508,11 +1521,11 @@ export interface Paused {
   /** Who asked: a name, `anonymous`, or `schedule` when a schedule paused itself. */
   by: string;
   /** Why, in their words. */
-  reason: string | null;
+  reason?: string | null;
   /** When it was paused. */
   since: Instant;
   /** When it ends by itself; `null`: on resume only. */
-  until: Instant | null;
+  until?: Instant | null;
 }
 
 /** A frozen list of changes. */
@@ -1710,6 +1723,14 @@ export interface PolicyVersion {
   version: number;
 }
 
+/** Keeps an execution for some workers, for a time after each attempt is due. Then any worker may have it. */
+export interface Preference {
+  /** Labels that those workers show, 1 to 32. Default: `{}`. */
+  labels?: Record<string, string>;
+  /** From 1ms to 1d. */
+  wait?: Span | null;
+}
+
 /** Body of `schedules:preview`: a rule whose times are wanted. */
 export interface Preview {
   /** Occurrences strictly later than this; default: now. */
@@ -1799,10 +1820,16 @@ export interface PutTzdata {
 
 /** A named line of work, served by workers of every tenant. */
 export interface Queue {
+  /** From 1s to 30d. */
+  ageing?: Span | null;
   /** Tenants that may use it; `null`: all. */
   allowed_tenants?: string[] | null;
+  /** Settings for work that names none of its own. */
+  defaults?: QueueDefaults | null;
   /** Most live leases; the rest waits. `null`: no bound. */
   max_leased?: number | null;
+  /** `max_leased` for each concurrency key that has none of its own. `null`: no bound. */
+  max_leased_per_key?: number | null;
   /**
    * Most executions that are waiting or ready; for one more, submitting is refused and an occurrence is skipped.
    * `null`: no bound.
@@ -1822,6 +1849,16 @@ export interface Queue {
   status?: QueueStatus | null;
   /** Weights of tenants in this queue, 1 to 10,000; others have their own. */
   weights?: Record<string, number> | null;
+}
+
+/** What a submission, or a schedule when it is written, gets for a field that it leaves out. What exists does not change. */
+export interface QueueDefaults {
+  /** 0 to 9; 9 goes first. */
+  priority?: number | null;
+  /** Taken as a whole, by work without any `retry`. */
+  retry?: RetryPolicy | null;
+  /** Taken as a whole, by work without any `timeouts`. */
+  timeouts?: Timeouts | null;
 }
 
 /** What comes first inside a queue. */
@@ -2222,6 +2259,8 @@ export interface Schedule {
   http?: HttpCall | null;
   /** Tells it from an earlier schedule of the same name. Set by the server. */
   incarnation?: number | null;
+  /** Slots of its concurrency key that a lease takes; left out: one. */
+  key_slots?: number | null;
   /** Name of the handler that a worker must have; default: the schedule's id. */
   kind?: string | null;
   /** Names and values to find it and its executions by, at most 32. */
@@ -2240,6 +2279,8 @@ export interface Schedule {
   pause_after_failures?: number | null;
   /** Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls. */
   payload?: Json;
+  /** Workers that get its executions first. */
+  prefers?: Preference | null;
   /** Priority of its executions, 0 to 9; 9 goes first. */
   priority?: number | null;
   /** Name of the queue of its executions, which comes into being when first named. */
@@ -2320,6 +2361,8 @@ export interface SchedulePatch {
   http?: HttpCall | null;
   /** Tells it from an earlier schedule of the same name. Set by the server. */
   incarnation?: number | null;
+  /** Slots of its concurrency key that a lease takes; left out: one. */
+  key_slots?: number | null;
   /** Name of the handler that a worker must have; default: the schedule's id. */
   kind?: string | null;
   /** Names and values to find it and its executions by, at most 32. */
@@ -2338,6 +2381,8 @@ export interface SchedulePatch {
   pause_after_failures?: number | null;
   /** Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls. */
   payload?: Json;
+  /** Workers that get its executions first. */
+  prefers?: Preference | null;
   /** Priority of its executions, 0 to 9; 9 goes first. */
   priority?: number | null;
   /** Name of the queue of its executions, which comes into being when first named. */
@@ -2458,6 +2503,8 @@ export interface SubmitExecution {
   execution_id?: string | null;
   /** Instead of `kind` and `payload`: an HTTP call, which a node makes. */
   http?: HttpCall | null;
+  /** Slots of its concurrency key that a lease takes; left out: one. */
+  key_slots?: number | null;
   /** Name of the handler that a worker must have; 1 to 128 characters. */
   kind?: string | null;
   /** Names and values to find it by, at most 32. */
@@ -2470,6 +2517,8 @@ export interface SubmitExecution {
   past?: PastPolicy | null;
   /** Given to the worker; at most 256 KiB. */
   payload?: Json;
+  /** Workers that get it first. */
+  prefers?: Preference | null;
   /** 0 to 9; 9 goes first. */
   priority?: number | null;
   /** Name of its queue, which comes into being when first named. */
@@ -2580,6 +2629,28 @@ export interface TestedPlan {
 export interface TestedPlans {
   /** Newest first. */
   plans: TestedPlan[];
+}
+
+/** Limits that hold beside all others, for a time or until they are lifted. `{}` lifts them, and ends a ramp. */
+export interface Throttle {
+  /** Most live leases (of a key: slots); not for a kind. `null`: no bound. */
+  max_leased?: number | null;
+  /** How many leases may be granted in a span of time. `null`: no bound. */
+  rate?: Rate | null;
+  /** What the server knows of it; ignored in a request. */
+  status?: ThrottleStatus | null;
+  /** When both end by themselves; `null`: never. */
+  until?: Instant | null;
+}
+
+/** What the server knows of a throttle. */
+export interface ThrottleStatus {
+  /** Which one; of a key `tenant/key`. */
+  name: string;
+  /** When the ramp after a pause is over; `null`: there is none. */
+  ramp_ends_at: Instant | null;
+  /** What it holds: `cluster`, `tenant`, `queue`, `kind` or `key`. */
+  scope: string;
 }
 
 /** Bounds on how long an execution may take; the first one reached decides. `null`: no bound. */
@@ -2844,6 +2915,29 @@ export abstract class Calls {
     return this.call("POST", `/v1/cluster/members/${part(node)}:remove`, { query: options });
   }
 
+  /** Reads its throttle; without one it has no bounds. */
+  getClusterThrottle(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Throttle> {
+    return this.call("GET", "/v1/cluster/throttle", { query: options });
+  }
+
+  /** Sets limits that may end by themselves; `{}` lifts them. */
+  putClusterThrottle(
+    body: Throttle,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Throttle> {
+    const { idempotency_key, ...query } = options;
+    return this.call("PUT", "/v1/cluster/throttle", { body, query, headers: { "Idempotency-Key": idempotency_key } });
+  }
+
   /** Vouches for the leader's wall clock as it is now; answers when time follows it. */
   acceptClock(options: { dry_run?: boolean | null } = {}): Promise<LeaderClock> {
     return this.call("POST", "/v1/cluster:accept-clock", { query: options });
@@ -2979,6 +3073,35 @@ export abstract class Calls {
     return this.call(
       "PUT",
       `/v1/kinds/${part(kind)}/brake`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Reads its throttle; without one it has no bounds. */
+  getKindThrottle(
+    kind: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Throttle> {
+    return this.call("GET", `/v1/kinds/${part(kind)}/throttle`, { query: options });
+  }
+
+  /** Sets limits that may end by themselves; `{}` lifts them. */
+  putKindThrottle(
+    kind: string,
+    body: Throttle,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Throttle> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/kinds/${part(kind)}/throttle`,
       { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
@@ -3381,6 +3504,35 @@ export abstract class Calls {
     return this.call("GET", `/v1/queues/${part(queue)}/stats`, { query: options });
   }
 
+  /** Reads its throttle; without one it has no bounds. */
+  getQueueThrottle(
+    queue: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Throttle> {
+    return this.call("GET", `/v1/queues/${part(queue)}/throttle`, { query: options });
+  }
+
+  /** Sets limits that may end by themselves; `{}` lifts them. */
+  putQueueThrottle(
+    queue: string,
+    body: Throttle,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Throttle> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/queues/${part(queue)}/throttle`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
   /** What the ready work of a queue waits for, by what it needs. */
   explainQueue(queue: string): Promise<Explanation> {
     return this.call("GET", `/v1/queues/${part(queue)}:explain`);
@@ -3650,20 +3802,38 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/dead-letters/groups`, { query: options });
   }
 
-  /** Deletes up to 1,000 dead letters, each on its own. */
+  /** Deletes dead letters: up to 1,000 by id, or all that match. */
   discardDeadLetters(
     tenant: string,
-    body: DiscardDeadLetters,
+    body: DeadLetterChoice,
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
       idempotency_key?: string;
     } = {},
-  ): Promise<DiscardResults> {
+  ): Promise<DeadLetterResults> {
     const { idempotency_key, ...query } = options;
     return this.call(
       "POST",
       `/v1/tenants/${part(tenant)}/dead-letters:discard`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Runs dead letters again: up to 1,000 by id, or all that match. */
+  replayDeadLetters(
+    tenant: string,
+    body: DeadLetterChoice,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<DeadLetterResults> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/dead-letters:replay`,
       { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
@@ -3846,6 +4016,19 @@ export abstract class Calls {
     );
   }
 
+  /** Lists the keys that have limits or are paused, by name. */
+  listKeys(
+    tenant: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<KeyLimits>> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/keys`, { query: options });
+  }
+
   /** Limits and usage of a concurrency key. */
   getKey(
     tenant: string,
@@ -3904,6 +4087,75 @@ export abstract class Calls {
     return this.call(
       "PUT",
       `/v1/tenants/${part(tenant)}/keys/${part(key)}/brake`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Reads its throttle; without one it has no bounds. */
+  getKeyThrottle(
+    tenant: string,
+    key: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Throttle> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/keys/${part(key)}/throttle`, { query: options });
+  }
+
+  /** Sets limits that may end by themselves; `{}` lifts them. */
+  putKeyThrottle(
+    tenant: string,
+    key: string,
+    body: Throttle,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Throttle> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/tenants/${part(tenant)}/keys/${part(key)}/throttle`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Grants nothing of it, in any queue, until resumed. */
+  pauseKey(
+    tenant: string,
+    key: string,
+    body?: Pause,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<KeyLimits> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/keys/${part(key)}:pause`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Grants it again. */
+  resumeKey(
+    tenant: string,
+    key: string,
+    body?: Pause,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<KeyLimits> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/keys/${part(key)}:resume`,
       { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
@@ -4180,6 +4432,35 @@ export abstract class Calls {
     );
   }
 
+  /** Reads its throttle; without one it has no bounds. */
+  getTenantThrottle(
+    tenant: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Throttle> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/throttle`, { query: options });
+  }
+
+  /** Sets limits that may end by themselves; `{}` lifts them. */
+  putTenantThrottle(
+    tenant: string,
+    body: Throttle,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Throttle> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/tenants/${part(tenant)}/throttle`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
   /** What a tenant uses, beside its quotas. */
   tenantUsage(
     tenant: string,
@@ -4225,6 +4506,18 @@ export abstract class Calls {
       `/v1/tenants/${part(tenant)}:resume`,
       { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
+  }
+
+  /** Lists the throttles and ramps that have not ended. */
+  listThrottles(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<Throttle>> {
+    return this.call("GET", "/v1/throttles", { query: options });
   }
 
   /** Lists tokens by name. */

@@ -166,11 +166,13 @@ impl Api {
         if call.rights.reaches_all_queues() {
             return Ok(true);
         }
-        let holder = {
+        let holders = {
             let reader = self.state(call);
-            reader.unique_holder(tenant_no(&reader, tenant)?, key)?
+            reader.unique_holders(tenant_no(&reader, tenant)?, key)?
         };
-        holder.map_or(Ok(true), |id| self.reaches_execution(call, tenant, &id))
+        holders.iter().try_fold(true, |all, id| {
+            Ok(all && self.reaches_execution(call, tenant, id)?)
+        })
     }
 
     /// Whether everything that a worker holds, and every queue that it asks, is reached.

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use crate::Api;
 use crate::actions::{Done, Purpose};
 use crate::call::Call;
+use crate::convert::queue::defaults_out;
 use crate::problem::Error;
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, PauseScope, SetPause};
 use punctual_model::policy::PauseInfo;
+use punctual_wire as wire;
 
 impl Api {
     /// Carries a command about the cluster, a tenant, a queue or a key, one at a time for each object.
@@ -25,12 +27,21 @@ impl Api {
         self.carry_or_refuse(call, purpose, command).await
     }
 
+    /// What a request gets from the queue that it names.
+    pub(crate) fn defaults_of(&self, queue: Option<&str>) -> Option<wire::QueueDefaults> {
+        self.replica
+            .defaults_of(queue.unwrap_or("default"))
+            .as_deref()
+            .map(defaults_out)
+    }
+
     /// Pauses something, or lets it go on.
     pub(crate) async fn set_pause(
         self: &Arc<Self>,
         call: &Call,
         scope: PauseScope,
-        (is_paused, until): (bool, Option<Timestamp>),
+        is_paused: bool,
+        (until, ramp): (Option<Timestamp>, Option<Millis>),
         purpose: &Purpose,
     ) -> Result<Done, Error> {
         let object = format!("pause {scope:?}");
@@ -40,7 +51,7 @@ impl Api {
             since: self.leader.now(),
             until,
         });
-        let command = AdminCommand::SetPause(SetPause { scope, pause });
+        let command = AdminCommand::SetPause(SetPause { scope, pause, ramp });
         self.administer(call, object, purpose, command).await
     }
 }

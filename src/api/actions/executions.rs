@@ -29,7 +29,7 @@ impl Api {
         &self,
         call: &Call,
         at: &At<'_>,
-        body: wire::SubmitExecution,
+        mut body: wire::SubmitExecution,
         (tenant, now): (&TenantId, Timestamp),
     ) -> Result<SubmitExecution, Error> {
         let content = match body.execution_id {
@@ -37,6 +37,11 @@ impl Api {
             Some(_) => fingerprint(&canonical(&serde_json::to_vec(&body).unwrap_or_default())),
             None => 0,
         };
+        if let Some(defaults) = self.defaults_of(body.queue.as_deref()) {
+            body.priority = body.priority.or(defaults.priority);
+            body.retry = body.retry.or(defaults.retry);
+            body.timeouts = body.timeouts.or(defaults.timeouts);
+        }
         let mut issues = Issues::default();
         let due_offset = body.due_at.and_then(|_| self.due_offset());
         let command = submission(&mut issues, at, body, tenant, now);
@@ -47,7 +52,10 @@ impl Api {
             call.reaches_queue(&notify.queue)?;
         }
         if let Some(unique) = &mut command.unique
-            && unique.on_conflict == OnConflict::Replace
+            && matches!(
+                unique.on_conflict,
+                OnConflict::Replace | OnConflict::BufferOne
+            )
             && !self.reaches_holder(call, tenant, &unique.key)?
         {
             unique.on_conflict = OnConflict::Reject;
@@ -185,15 +193,15 @@ impl Api {
         self.carry_or_refuse(call, purpose, command).await
     }
 
-    /// Discards dead letters. Answers by position.
+    /// Replays or discards dead letters. Answers by position.
     ///
     /// # Errors
     /// When the call as a whole cannot be carried out.
-    pub async fn discard_executions(
+    pub async fn deal_with_dead_letters(
         self: &Arc<Self>,
         call: &Call,
         tenant: &TenantId,
-        ids: Vec<ExecutionId>,
+        (action, ids): (wire::OperationAction, Vec<ExecutionId>),
         purpose: &Purpose,
     ) -> Result<Vec<Result<Done, Refusal>>, Error> {
         let mut envelopes = Vec::with_capacity(ids.len());
@@ -202,12 +210,20 @@ impl Api {
             let is_reached = self.reaches_execution(call, tenant, &id)?;
             reached.push(is_reached);
             if is_reached {
-                let command = ExecutionCommand::Delete(DeleteExecution {
-                    tenant: tenant.clone(),
-                    id,
-                    dead_only: true,
-                });
-                let command = Command::Execution(command);
+                let tenant = tenant.clone();
+                let command = match action {
+                    wire::OperationAction::Replay => Command::from(ReplayExecution {
+                        tenant,
+                        id,
+                        force: false,
+                        traceparent: call.traceparent(),
+                    }),
+                    _ => Command::from(DeleteExecution {
+                        tenant,
+                        id,
+                        dead_only: true,
+                    }),
+                };
                 envelopes.push(self.envelope(call, &purpose.item(i), command));
             }
         }

@@ -172,7 +172,7 @@ impl Api {
         &self,
         (tenant, id): (&TenantId, &ScheduleId),
         (almanac, no): (&Almanac, TenantNo),
-        body: wire::Schedule,
+        mut body: wire::Schedule,
         present: Option<&(Schedule, ScheduleStatus)>,
         now: Timestamp,
     ) -> Result<Definition, Error> {
@@ -185,6 +185,11 @@ impl Api {
             previous: present.map(|(row, _)| &row.spec.rule),
             identity: &name,
         };
+        if let Some(defaults) = self.defaults_of(body.queue.as_deref()) {
+            body.priority = body.priority.or(defaults.priority);
+            body.retry = body.retry.or(defaults.retry);
+            body.timeouts = body.timeouts.or(defaults.timeouts);
+        }
         let found = definition(&mut issues, &At::Root, body, (tenant, id), context);
         issues.finish_with(found)
     }

@@ -1,5 +1,6 @@
 //! Executions, in both directions.
 
+use crate::convert::queue::preference_out;
 use crate::convert::schedule::{TemplateWire, template};
 use crate::convert::{execution_name, key, notify, policy, queue_name};
 use crate::handlers::executions::group_name;
@@ -36,6 +37,10 @@ pub fn submission(
     let due_at = due_at(issues, at, &wire, now);
     let unique = wire.unique.as_ref().map(|u| {
         let place = at.key("unique");
+        if u.on_conflict == Some(wire::OnConflict::BufferOne) && after.is_some() {
+            let detail = "buffer_one waits for the holder of the key alone; leave out after";
+            issues.add(&place.key("on_conflict"), "contradiction", detail);
+        }
         UniqueKey {
             key: key(issues, &place.key("key"), &u.key),
             on_conflict: u.on_conflict.unwrap_or_default(),
@@ -54,6 +59,8 @@ pub fn submission(
             concurrency_key: wire.concurrency_key.as_deref(),
             labels: wire.labels,
             requires: wire.requires,
+            key_slots: wire.key_slots,
+            prefers: wire.prefers,
             retry: wire.retry,
             timeouts: wire.timeouts,
             notify: wire.notify,
@@ -205,6 +212,8 @@ fn base_out(row: &Execution, state: ExecutionState, shown: &Shown<'_>) -> wire::
         unique_key: row.unique_key.clone(),
         labels: template.labels.clone(),
         requires: template.requires.clone(),
+        key_slots: template.key_slots,
+        prefers: template.prefers.as_deref().map(preference_out),
         retry: policy::retry_out(&template.retry),
         timeouts: policy::timeouts_out(&template.timeouts),
         notify: template

@@ -1,10 +1,13 @@
 //! Queues, tenants, concurrency keys and pauses, in both directions.
 
-use crate::convert::{paused, policy, same_as_path, tenant};
+use crate::convert::{labels, paused, policy, same_as_path, tenant};
+use crate::defaults;
 use crate::issues::{At, Issues};
 use punctual_base::ids::{QueueId, TenantId};
-use punctual_model::policy::RateLimit;
-use punctual_model::queue::{KeyState, LineCounts, Queue, QueueRetention, QueueSpec};
+use punctual_model::policy::{Preference, RateLimit};
+use punctual_model::queue::{
+    KeyState, LineCounts, Queue, QueueDefaults, QueueRetention, QueueSpec,
+};
 use punctual_model::tenant::{Tenant, TenantSpec, TenantUsage};
 use punctual_wire as wire;
 use punctual_wire::limits;
@@ -47,6 +50,11 @@ pub fn queue_spec(issues: &mut Issues, wire: wire::Queue, id: &QueueId) -> Queue
         max_leased: bounded(issues, &root.key("max_leased"), wire.max_leased),
         rate: policy::rate(issues, &root.key("rate"), wire.rate.as_ref()),
         order: wire.order.unwrap_or_default(),
+        ageing: wire
+            .ageing
+            .map(|span| issues.span(&root.key("ageing"), span, &limits::AGEING_MS)),
+        max_leased_per_key: wire.max_leased_per_key,
+        defaults: queue_defaults(issues, &root.key("defaults"), wire.defaults),
         weights,
         allowed_tenants,
         retention,
@@ -75,6 +83,9 @@ pub(crate) fn queue_spec_out(spec: &QueueSpec) -> wire::Queue {
         max_leased: spec.max_leased,
         rate: spec.rate.as_ref().map(policy::rate_out),
         order: Some(spec.order),
+        ageing: spec.ageing.map(Into::into),
+        max_leased_per_key: spec.max_leased_per_key,
+        defaults: spec.defaults.as_deref().map(defaults_out),
         weights: Some(
             spec.weights
                 .iter()
@@ -108,6 +119,80 @@ fn retention_out(kept: QueueRetention) -> wire::QueueRetention {
         succeeded: kept.succeeded.map(Into::into),
         other: kept.other.map(Into::into),
         dead_lettered: kept.dead_lettered.map(Into::into),
+    }
+}
+
+fn queue_defaults(
+    issues: &mut Issues,
+    at: &At<'_>,
+    wire: Option<wire::QueueDefaults>,
+) -> Option<Box<QueueDefaults>> {
+    let wire = wire.filter(|wire| *wire != wire::QueueDefaults::default())?;
+    if let Some(priority) = wire.priority {
+        issues.number(&at.key("priority"), priority.into(), &limits::PRIORITY);
+    }
+    Some(Box::new(QueueDefaults {
+        priority: wire.priority,
+        retry: wire
+            .retry
+            .map(|retry| policy::retry(issues, &at.key("retry"), Some(retry))),
+        timeouts: wire
+            .timeouts
+            .map(|all| policy::timeouts(issues, &at.key("timeouts"), Some(all))),
+    }))
+}
+
+/// Towards answers, and towards requests that leave these out.
+#[must_use]
+pub fn defaults_out(model: &QueueDefaults) -> wire::QueueDefaults {
+    wire::QueueDefaults {
+        priority: model.priority,
+        retry: model.retry.as_ref().map(policy::retry_out),
+        timeouts: model.timeouts.as_ref().map(policy::timeouts_out),
+    }
+}
+
+/// Towards the model, which has no number for one slot.
+pub fn key_slots(
+    issues: &mut Issues,
+    at: &At<'_>,
+    slots: Option<u32>,
+    key: Option<&str>,
+) -> Option<u32> {
+    let slots = issues.count(at, slots.filter(|slots| *slots != 1)?, &limits::KEY_SLOTS);
+    if key.is_none() {
+        issues.add(
+            at,
+            "invalid",
+            "needs a concurrency_key, whose slots these are",
+        );
+    }
+    Some(slots)
+}
+
+/// Towards the model.
+pub fn preference(issues: &mut Issues, at: &At<'_>, wire: wire::Preference) -> Box<Preference> {
+    if wire.labels.is_empty() {
+        issues.add(
+            &at.key("labels"),
+            "required",
+            "is required: one label at least",
+        );
+    }
+    Box::new(Preference {
+        labels: labels(issues, &at.key("labels"), Some(wire.labels)),
+        wait: wire.wait.map_or(defaults::PREFERS_WAIT, |wait| {
+            issues.span(&at.key("wait"), wait, &limits::PREFERS_WAIT_MS)
+        }),
+    })
+}
+
+/// Towards answers.
+#[must_use]
+pub fn preference_out(model: &Preference) -> wire::Preference {
+    wire::Preference {
+        labels: model.labels.clone(),
+        wait: Some(model.wait.into()),
     }
 }
 
@@ -215,6 +300,7 @@ pub fn key_out(key: &str, state: &KeyState, leased: u64) -> wire::KeyLimits {
         key: Some(key.to_owned()),
         max_leased: state.max_leased,
         rate: state.rate.as_ref().map(policy::rate_out),
+        paused: state.paused.as_deref().map(paused),
         leased: Some(leased),
         parked: Some(state.parked),
         ready: None,
@@ -229,6 +315,7 @@ mod tests {
     fn a_queue_reads_back_as_it_was_answered() {
         let id = QueueId::new("email").unwrap();
         let text = r#"{"max_pending":5,"rate":{"count":2,"per":"1s"},"order":"priority_first",
+            "ageing":"1m","max_leased_per_key":2,"defaults":{"priority":1,"retry":{"max_attempts":2}},
             "weights":{"a":3},"allowed_tenants":["a","b"],"retention":{"succeeded":"1d"}}"#;
         let mut issues = Issues::default();
         let spec = queue_spec(&mut issues, serde_json::from_str(text).unwrap(), &id);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::convert::json::stored_json;
+use crate::convert::queue::{key_slots, preference, preference_out};
 use crate::convert::rule::{RuleContext, rule, rule_out};
 use crate::convert::{
     concurrency_key, http_call, kind, labels, notify, paused, policy, queue_name, same_as_path,
@@ -64,6 +65,8 @@ pub fn definition(
             concurrency_key: wire.concurrency_key.as_deref(),
             labels: wire.labels,
             requires: wire.requires,
+            key_slots: wire.key_slots,
+            prefers: wire.prefers,
             retry: wire.retry,
             timeouts: wire.timeouts,
             notify: wire.notify,
@@ -120,6 +123,8 @@ pub struct TemplateWire<'a> {
     pub labels: Option<BTreeMap<String, String>>,
     /// Requirements.
     pub requires: Option<BTreeMap<String, String>>,
+    pub key_slots: Option<u32>,
+    pub prefers: Option<wire::Preference>,
     /// Retries.
     pub retry: Option<wire::RetryPolicy>,
     pub timeouts: Option<wire::Timeouts>,
@@ -169,6 +174,15 @@ pub fn template(
         .notify
         .and_then(|wire_notify| notify::asked(issues, &at.key("notify"), wire_notify, teller));
     Some(JobTemplate {
+        key_slots: key_slots(
+            issues,
+            &at.key("key_slots"),
+            wire.key_slots,
+            wire.concurrency_key,
+        ),
+        prefers: wire
+            .prefers
+            .map(|asked| preference(issues, &at.key("prefers"), asked)),
         kind: kind?,
         payload,
         priority,
@@ -268,6 +282,8 @@ pub(crate) fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wi
         concurrency_key: template.concurrency_key.clone(),
         labels: Some(template.labels.clone()),
         requires: Some(requires),
+        key_slots: template.key_slots,
+        prefers: template.prefers.as_deref().map(preference_out),
         rule: rule_out(&spec.rule),
         misfire: Some(policy::misfire_out(&spec.misfire)),
         overlap: Some(policy::overlap_out(&spec.overlap)),

@@ -8,7 +8,7 @@ use crate::problem::Error;
 use crate::reads::execution_rows;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantId};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Timestamp, duration};
 use punctual_model::after::Verdict;
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::lease::Lease;
@@ -34,9 +34,43 @@ impl Sight<'_> {
                 kind: &execution.template.kind,
                 requires: &execution.template.requires,
             };
-            gates.push(Crew::of(self, queue).gate_of(&wanted));
+            let gate = Crew::of(self, queue).gate_of(&wanted);
+            gates.push(self.kept(execution).filter(|_| gate.passed).unwrap_or(gate));
         }
         Ok(gates)
+    }
+
+    /// The gate `worker` while it is kept for those that it prefers.
+    fn kept(&self, execution: &Execution) -> Option<wire::ExplainedGate> {
+        let prefers = execution.template.prefers.as_ref()?;
+        let until = execution.line_at?.plus(prefers.wait);
+        let detail = format!(
+            "it is kept until {} for a worker with the labels that it prefers",
+            until.shown()
+        );
+        (self.now < until).then(|| shut_until("worker", detail, until))
+    }
+
+    /// Says so if work of a higher priority is ready beside it.
+    fn outranked(&self, execution: &Execution) -> Result<Option<String>, Fault> {
+        let top = self
+            .reader
+            .top_priority(execution.queue, execution.tenant)?;
+        let top =
+            top.filter(|top| execution.line_at.is_some() && *top > execution.template.priority);
+        let ageing = self
+            .reader
+            .queues
+            .get(&execution.queue)
+            .and_then(|row| row.spec.ageing);
+        let how = match ageing {
+            None => "goes first, however long this one waits: the queue has no ageing".to_owned(),
+            Some(span) => format!(
+                "is ready too; each {} of waiting counts as one priority more",
+                duration::format(span)
+            ),
+        };
+        Ok(top.map(|top| format!("work of priority {top} {how}")))
     }
 
     fn due(&self, execution: &Execution) -> wire::ExplainedGate {
@@ -184,7 +218,7 @@ pub(crate) fn explain_execution(
     tenant: &TenantId,
     id: &ExecutionId,
 ) -> Result<wire::Explanation, Error> {
-    let sight = Sight::of(api, rights);
+    let mut sight = Sight::of(api, rights);
     let found = execution_rows(&sight.reader, tenant, id)?;
     let state = found.state().as_str();
     let since = Some(found.execution().state_since);
@@ -209,11 +243,14 @@ pub(crate) fn explain_execution(
         Found::Open(execution, None) => execution,
     };
     let mut gates = sight.gates_of(execution)?;
-    let full =
-        |gate: &&mut wire::ExplainedGate| !gate.passed && gate.gate == Gate::KeyLimit.as_str();
+    let full = |gate: &&mut wire::ExplainedGate| {
+        gate.used.is_some() && Gate::OF_SLOTS.iter().any(|one| gate.gate == one.as_str())
+    };
     if let Some(gate) = gates.iter_mut().find(full) {
         sight.name_holders(gate, Subject::of(execution));
     }
+    let note = sight.outranked(execution)?;
+    sight.notes.extend(note);
     let otherwise = "nothing holds it back: the next worker gets it";
     Ok(sight.answer((state, since), gates, otherwise))
 }
@@ -241,11 +278,22 @@ pub(crate) fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Optio
     };
     let what = named(resident, gate, subject);
     Some(match gate {
-        Gate::ClusterPause | Gate::TenantPause | Gate::QueuePause | Gate::KindPause => {
+        Gate::ClusterPause
+        | Gate::TenantPause
+        | Gate::QueuePause
+        | Gate::KindPause
+        | Gate::KeyPause => {
             format!("{what} (paused)")
         }
         Gate::QueueAccess => format!("{what} (closed to its tenant)"),
-        Gate::KeyLimit | Gate::QueueLimit | Gate::TenantLimit => format!("{what} (full)"),
+        Gate::ClusterThrottle
+        | Gate::TenantThrottle
+        | Gate::QueueThrottle
+        | Gate::KindThrottle
+        | Gate::KeyThrottle => format!("{what} (throttle)"),
+        Gate::QueueKeyLimit | Gate::KeyLimit | Gate::QueueLimit | Gate::TenantLimit => {
+            format!("{what} (full)")
+        }
         Gate::QueueBrake | Gate::KindBrake | Gate::KeyBrake => format!("{what} (brake)"),
         Gate::QueueRate | Gate::TenantRate | Gate::KeyRate => format!("{what} (rate)"),
     })

@@ -8,7 +8,7 @@ use crate::access::Right;
 use crate::call::Call;
 use crate::convert::paused;
 use crate::defaults;
-use crate::handlers::pauses::pause_until;
+use crate::handlers::pauses::pause_end;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
@@ -116,6 +116,7 @@ fn pauses() -> Vec<Route> {
         .needs(Right::Operate)
         .writes()
         .may_take::<wire::Pause>()
+        .refuses(&[Code::QuotaReached])
         .gives::<wire::Cluster>(200, "The cluster."),
         act(
             "/v1/cluster:resume",
@@ -126,6 +127,7 @@ fn pauses() -> Vec<Route> {
         .needs(Right::Operate)
         .writes()
         .may_take::<wire::Pause>()
+        .refuses(&[Code::QuotaReached])
         .gives::<wire::Cluster>(200, "The cluster."),
     ]
 }
@@ -402,10 +404,10 @@ async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
     let body: wire::Pause = call.body_or_default()?;
-    let until = pause_until(&api, is_paused, &body)?;
+    let end = pause_end(&api, is_paused, &body)?;
     let purpose = api.purpose(&call, body.reason)?;
     let done = api
-        .set_pause(&call, PauseScope::Cluster, (is_paused, until), &purpose)
+        .set_pause(&call, PauseScope::Cluster, is_paused, end, &purpose)
         .await?;
     Ok(Reply::json(200, &shown(&api, &call))?
         .at_index(done.index)

@@ -16,6 +16,8 @@ use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::QueueId;
 use punctual_base::time::Timestamp;
+use punctual_model::command::Envelope;
+use punctual_model::command::admin::AdvanceWatermarks;
 use punctual_wire as wire;
 use punctual_wire::limits;
 
@@ -68,6 +70,9 @@ async fn advance(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         clock.move_to(until);
         let _late = tokio::time::timeout(CATCH_UP, api.leader.caught_up(until.logged())).await;
     }
+    // A node that starts again knows the time from its log alone, so the log gets an entry that changes nothing else.
+    let stamp = Envelope::leader(AdvanceWatermarks { levels: Vec::new() }.into());
+    let _late = tokio::time::timeout(CATCH_UP, api.leader.submit(vec![stamp])).await;
     let now = clock.wall();
     let answer = wire::ClockNow {
         now: wire::Instant(now),

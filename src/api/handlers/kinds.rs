@@ -1,4 +1,4 @@
-//! Calls about kinds. A kind is a word that schedules and executions carry; only its pause and its brake are kept.
+//! Calls about kinds. A kind is a word that schedules and executions carry; only its pause, throttle and brake are kept.
 
 use std::sync::Arc;
 

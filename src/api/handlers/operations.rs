@@ -85,7 +85,16 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::CreateOperation = call.body()?;
+    let (done, found) = begin(&api, &call, call.body()?).await?;
+    began_reply(&api, &call, &done, found)
+}
+
+/// Checks what is asked for, counts what matches, and begins.
+pub(super) async fn begin(
+    api: &Arc<Api>,
+    call: &Call,
+    body: wire::CreateOperation,
+) -> Result<(Done, Count), Error> {
     let mut issues = Issues::default();
     let root = At::Root;
     let tenant = match body.tenant.as_deref() {
@@ -129,13 +138,15 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if wanted.action == OperationAction::Replay && call.rehearsal.is_none() {
         api.check_disk()?;
     }
-    let purpose = api.purpose(&call, body.reason)?;
+    let purpose = api.purpose(call, body.reason)?;
     let no = tenant_no(&api.replica.resident(), &tenant)?;
     let looked_for = wanted.clone();
     let found = api.long_read(move |api| Ok(count(&api.replica, no, &looked_for)?));
     let found = found.await?;
-    let done = api.begin_operation(&call, &tenant, (wanted, &found), &purpose);
-    began_reply(&api, &call, &done.await?, found)
+    let done = api
+        .begin_operation(call, &tenant, (wanted, &found), &purpose)
+        .await?;
+    Ok((done, found))
 }
 
 /// The answer to whatever begins an operation. It moves by itself, so it has no ETag.
@@ -156,7 +167,7 @@ pub(super) fn began_reply(
         .replayed(done.is_replayed))
 }
 
-fn wrote(done: &Done) -> Result<(Written, OperationId), Error> {
+pub(super) fn wrote(done: &Done) -> Result<(Written, OperationId), Error> {
     match done.outcome {
         Outcome::Written { written, revision } => Ok((written, OperationId(revision))),
         _ => Err(unexpected(&done.outcome)),

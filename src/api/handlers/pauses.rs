@@ -7,11 +7,11 @@ use serde::Serialize;
 use crate::Api;
 use crate::call::Call;
 use crate::handlers::written_reply;
-use crate::issues::Issues;
+use crate::issues::{At, Issues};
 use crate::problem::Error;
 use crate::reply::Reply;
 use punctual_base::ids::Revision;
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::admin::PauseScope;
 use punctual_wire as wire;
 
@@ -24,20 +24,18 @@ pub(super) async fn set_pause<T: Serialize>(
     shown: impl Fn() -> Result<(T, Revision), Error>,
 ) -> Result<Reply, Error> {
     let body: wire::Pause = call.body_or_default()?;
-    let until = pause_until(api, is_paused, &body)?;
+    let end = pause_end(api, is_paused, &body)?;
     let purpose = api.purpose(call, body.reason)?;
-    let done = api
-        .set_pause(call, scope, (is_paused, until), &purpose)
-        .await?;
+    let done = api.set_pause(call, scope, is_paused, end, &purpose).await?;
     written_reply(&done, &shown()?)
 }
 
-/// The end of a pause; refused for a resume, and in the past.
-pub(super) fn pause_until(
+/// When a pause ends by itself, and the ramp that follows its end.
+pub(super) fn pause_end(
     api: &Api,
     is_paused: bool,
     body: &wire::Pause,
-) -> Result<Option<Timestamp>, Error> {
+) -> Result<(Option<Timestamp>, Option<Millis>), Error> {
     let mut issues = Issues::default();
     let until = body.until.map(|i| i.0);
     let now = api.leader.now().shown();
@@ -53,8 +51,19 @@ pub(super) fn pause_until(
             let detail = format!("{until} is in the past: it is {now} now");
             issues.add_at("/until".into(), "in_the_past", detail);
         }
+        None if is_paused && body.ramp.is_some() => {
+            let detail = "needs until; or give it to the resume";
+            issues.add_at("/ramp".into(), "invalid", detail);
+        }
         _ => {}
     }
+    let root = At::Root;
+    let ramp = body
+        .ramp
+        .map(|ramp| issues.span(&root.key("ramp"), ramp, &wire::limits::RAMP_MS));
     issues.finish()?;
-    Ok(until.map(Timestamp::logged))
+    Ok((
+        until.map(Timestamp::logged),
+        ramp.filter(|ramp| *ramp > Millis::ZERO),
+    ))
 }

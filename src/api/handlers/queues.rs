@@ -32,14 +32,13 @@ pub fn routes() -> Vec<Route> {
 }
 
 fn pauses() -> Vec<Route> {
-    const NONE: &[Code] = &[Code::QueueNotFound];
     let act = |pattern, id, handler, summary| {
         Route::new("POST", pattern, id, handler)
             .says("queues", summary)
             .writes()
             .may_take::<wire::Pause>()
             .gives::<wire::Queue>(200, "The queue.")
-            .refuses(NONE)
+            .refuses(&[Code::QueueNotFound, Code::QuotaReached])
     };
     vec![
         act(

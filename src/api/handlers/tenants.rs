@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Right;
-use crate::actions::unexpected;
+use crate::actions::{Done, unexpected};
 use crate::call::Call;
 use crate::convert::queue::{key_limits, key_out, tenant_out, tenant_spec, usage_out};
 use crate::cursor::ListQuery;
@@ -42,7 +42,7 @@ fn tenants() -> Vec<Route> {
             .writes()
             .may_take::<wire::Pause>()
             .gives::<wire::Tenant>(200, "The tenant.")
-            .refuses(NONE)
+            .refuses(&[Code::TenantNotFound, Code::QuotaReached])
     };
     vec![
         Route::new("PUT", ITEM, "putTenant", handler!(put))
@@ -95,7 +95,41 @@ fn tenants() -> Vec<Route> {
 }
 
 fn keys() -> Vec<Route> {
+    let act = |pattern, id, handler, summary| {
+        Route::new("POST", pattern, id, handler)
+            .says("keys", summary)
+            .writes()
+            .may_take::<wire::Pause>()
+            .gives::<wire::KeyLimits>(200, "The key.")
+            .refuses(&[Code::TenantNotFound, Code::QuotaReached])
+    };
     vec![
+        act(
+            "/v1/tenants/{tenant}/keys/{key}:pause",
+            "pauseKey",
+            handler!(pause_key),
+            "Grants nothing of it, in any queue, until resumed.",
+        ),
+        act(
+            "/v1/tenants/{tenant}/keys/{key}:resume",
+            "resumeKey",
+            handler!(resume_key),
+            "Grants it again.",
+        ),
+        Route::new(
+            "GET",
+            "/v1/tenants/{tenant}/keys",
+            "listKeys",
+            handler!(list_keys),
+        )
+        .says(
+            "keys",
+            "Lists the keys that have limits or are paused, by name.",
+        )
+        .reads()
+        .lists()
+        .gives_page::<wire::KeyLimits>("A page.")
+        .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("PUT", KEY, "putKey", handler!(put_key))
             .says(
                 "keys",
@@ -216,11 +250,6 @@ async fn put_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
     let (max_leased, rate) = key_limits(&mut issues, &body, &key);
     issues.finish()?;
-    let would_be = KeyState {
-        max_leased,
-        rate,
-        ..KeyState::default()
-    };
     let command = AdminCommand::PutKey(PutKey {
         tenant: tenant.clone(),
         key: key.clone(),
@@ -230,11 +259,60 @@ async fn put_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = api.purpose(&call, None)?;
     let object = format!("key {tenant}/{key}");
     let done = api.administer(&call, object, &purpose, command).await?;
+    key_reply(&api, &call, (&tenant, &key), &done)
+}
+
+async fn pause_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    set_key_pause(api, call, true).await
+}
+
+async fn resume_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    set_key_pause(api, call, false).await
+}
+
+async fn set_key_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
+    let (tenant, key) = (call.tenant()?, key_name(&call)?);
+    let body: wire::Pause = call.body_or_default()?;
+    let end = pauses::pause_end(&api, is_paused, &body)?;
+    let purpose = api.purpose(&call, body.reason)?;
+    let scope = PauseScope::Key {
+        tenant: tenant.clone(),
+        key: key.clone(),
+    };
+    let done = api
+        .set_pause(&call, scope, is_paused, end, &purpose)
+        .await?;
+    key_reply(&api, &call, (&tenant, &key), &done)
+}
+
+async fn list_keys(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let query = ListQuery::of(&call)?;
+    let resident = api.replica.resident();
+    let no = tenant_no(&resident, &call.tenant()?)?;
+    let from = String::from_utf8_lossy(query.position.as_deref().unwrap_or_default());
+    let own = resident
+        .keys
+        .range((no, from.into_owned())..)
+        .take_while(|(name, _)| name.0 == no);
+    let all = own.map(|(name, state)| {
+        let leased = resident.key_leased.get(name).copied().unwrap_or(0);
+        (&name.1, key_out(&name.1, state, leased.into()))
+    });
+    page_of(&query, all)
+}
+
+/// A key has no revision, so the answer has no ETag.
+fn key_reply(
+    api: &Api,
+    call: &Call,
+    (tenant, key): (&TenantId, &str),
+    done: &Done,
+) -> Result<Reply, Error> {
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };
-    let shown = shown_key(&api.state(&call), &tenant, &key)?;
-    let shown = shown.unwrap_or_else(|| key_out(&key, &would_be, 0));
+    let shown = shown_key(&api.state(call), tenant, key)?;
+    let shown = shown.unwrap_or_else(|| key_out(key, &KeyState::default(), 0));
     Ok(Reply::json(200, &shown)?
         .at_index(done.index)
         .outcome(written)

@@ -20,7 +20,10 @@ const ANY: &str = "#/components/schemas/Json";
 /// Fields that some answers leave out. The tests of the API compare every answer that they get with the document.
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Attempt", &["lease_expires_at"]),
-    ("Execution", &["payload", "notify", "view"]),
+    (
+        "Execution",
+        &["payload", "notify", "view", "key_slots", "prefers"],
+    ),
     (
         "Problem",
         &[

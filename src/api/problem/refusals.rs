@@ -169,6 +169,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         | Quota::Resources
         | Quota::Policies
         | Quota::PausedKinds
+        | Quota::Throttles
         | Quota::Tokens
         | Quota::Brakes => (Code::QuotaReached, "cluster"),
     };

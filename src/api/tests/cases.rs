@@ -97,25 +97,3 @@ async fn firing_does_not_fail_a_conditional_edit() {
         .must(200);
     assert_eq!(put.body["status"]["created_count"], 1);
 }
-
-/// What other schedulers offer and this one does not is refused by its name, and not taken and forgotten.
-#[tokio::test]
-async fn what_nobody_offers_here_is_refused_by_its_name() {
-    let node = Node::leading();
-    let executions = "/v1/tenants/default/executions";
-    for (method, target, body, pointer) in [
-        ("PUT", "/v1/queues/q", json!({"ageing": "1m"}), "/ageing"),
-        (
-            "POST",
-            executions,
-            json!({"kind": "a", "coalesce": {"key": "k", "delay": "5s"}}),
-            "/coalesce",
-        ),
-    ] {
-        let refused = node.ask(method, target, &body.to_string()).await.must(422);
-        assert_eq!(
-            (refused.code(), refused.pointer()),
-            ("invalid_request", pointer)
-        );
-    }
-}

@@ -12,6 +12,8 @@ use crate::testing::Node;
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Clock;
 
+const RATE: &str = r#"{"rate":{"count":5,"per":"1s"}}"#;
+
 /// Every write but those of [`UNCOMPARED`], in an order in which each finds what it needs.
 const EVERY: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/tenants/acme", r#"{"weight":2}"#),
@@ -27,6 +29,13 @@ const EVERY: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/tenants/acme/calendars/c", "{}"),
     ("DELETE", "/v1/tenants/acme/calendars/c", ""),
     ("PUT", "/v1/tzdata", super::calendars::BERLIN_AS_UTC),
+    ("POST", "/v1/tenants/acme/keys/k:pause", ""),
+    ("POST", "/v1/tenants/acme/keys/k:resume", r#"{"ramp":"1m"}"#),
+    ("PUT", "/v1/cluster/throttle", RATE),
+    ("PUT", "/v1/tenants/acme/throttle", RATE),
+    ("PUT", "/v1/queues/q/throttle", RATE),
+    ("PUT", "/v1/kinds/other/throttle", RATE),
+    ("PUT", "/v1/tenants/acme/keys/k/throttle", RATE),
     ("PUT", "/v1/queues/q/brake", "{}"),
     ("PUT", "/v1/kinds/other/brake", r#"{"mode":"manual"}"#),
     ("PUT", "/v1/tenants/acme/keys/k/brake", r#"{"window":5}"#),
@@ -100,6 +109,11 @@ const EVERY: &[(&str, &str, &str)] = &[
         "POST",
         "/v1/tenants/default/executions/later:reschedule",
         r#"{"delay":"2h"}"#,
+    ),
+    (
+        "POST",
+        "/v1/tenants/default/dead-letters:replay",
+        r#"{"execution_ids":["later"]}"#,
     ),
     ("POST", "/v1/tenants/default/executions/later:retry_now", ""),
     ("POST", "/v1/tenants/default/executions/dead:replay", ""),

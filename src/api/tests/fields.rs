@@ -45,7 +45,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
     ("Approvers", TEST, RULES, "/spec/rules/approvers"),
     ("CreateToken", "/v1/tokens", "{}", ""),
     (
-        "DiscardDeadLetters",
+        "DeadLetterChoice",
         "/v1/tenants/default/dead-letters:discard",
         "{}",
         "",
@@ -79,6 +79,14 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         "/v1/schedules:preview",
         r#"{"rule":{"every":"1h"}}"#,
         "",
+    ),
+    ("Pause", "/v1/cluster:resume", "{}", ""),
+    ("Preference", EXECUTIONS, r#"{"prefers":{}}"#, "/prefers"),
+    (
+        "QueueDefaults",
+        "PUT /v1/queues/q",
+        r#"{"defaults":{}}"#,
+        "/defaults",
     ),
     ("Queue", "PUT /v1/queues/q", "{}", ""),
     (
@@ -167,6 +175,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
     ),
     ("SubmitExecution", EXECUTIONS, "{}", ""),
     ("Tenant", "PUT /v1/tenants/t", "{}", ""),
+    ("Throttle", "PUT /v1/cluster/throttle", "{}", ""),
     ("Timeouts", SCHEDULES, r#"{"timeouts":{}}"#, "/timeouts"),
     ("Unique", EXECUTIONS, r#"{"unique":{}}"#, "/unique"),
 ];

@@ -128,3 +128,24 @@ async fn one_occurrence_waits_for_the_one_that_runs_and_no_more() {
     assert_eq!(nodes.claim(0, "w", 5, 2_100).await.len(), 1);
     nodes.cluster.check();
 }
+
+#[tokio::test]
+async fn the_policies_of_the_page_are_taken() {
+    let node = crate::testing::Node::leading();
+    let path = "/v1/tenants/default/schedules/s";
+    node.ask("PUT", path, r#"{"rule":{"every":"1h"}}"#)
+        .await
+        .must(201);
+    for rest in include_str!("../../../docs/policies.md")
+        .split("echo '")
+        .skip(1)
+    {
+        let (patch, _) = rest.split_once('\'').expect("the end of the example");
+        node.ask("PATCH", path, patch).await.must(200);
+    }
+    let shown = node.ask("GET", path, "").await.body;
+    assert_eq!(
+        [&shown["misfire"]["policy"], &shown["overlap"]["policy"]],
+        ["fire_all", "buffer"]
+    );
+}

@@ -12,6 +12,7 @@ use crate::cli::args::pair;
 use crate::cli::body::{Body, PayloadArgs};
 use crate::cli::failure::Failure;
 use crate::cli::http_call::HttpArgs;
+use crate::cli::key::PlacementArgs;
 use crate::cli::notify::NotifyArgs;
 use crate::cli::occurrence::{RuleArgs, shown};
 use crate::cli::output::Output;
@@ -88,6 +89,8 @@ struct Fields {
     http: HttpArgs,
     #[command(flatten)]
     notify: NotifyArgs,
+    #[command(flatten)]
+    placement: PlacementArgs,
     /// Free text.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
@@ -118,6 +121,7 @@ impl Fields {
         body.set("queue", self.queue);
         body.set_json("payload", self.payload.read()?);
         self.http.lay_over(body)?;
+        self.placement.lay_over(body);
         self.notify.lay_over(body);
         body.set("description", self.description);
         body.set("priority", self.priority);

@@ -109,3 +109,40 @@ fn brakes_dependencies_and_updates_are_asked_for_by_flags() {
         (&json!({"priorty": 7}), &json!("1m"))
     );
 }
+
+#[test]
+fn throttles_ramps_and_placement_are_asked_for_by_flags() {
+    let work = json!({"kind": "k", "concurrency_key": "db", "key_slots": 2, "prefers": {"labels": {"a": "b"}}});
+    for (words, line, body) in [
+        (
+            "key resume db --ramp 2m",
+            "POST /v1/tenants/default/keys/db:resume",
+            json!({"ramp": "2m"}),
+        ),
+        (
+            "throttle put cluster --rate 9/1s --burst 3",
+            "PUT /v1/cluster/throttle",
+            json!({"rate": {"count": 9, "per": "1s", "burst": 3}}),
+        ),
+        (
+            "throttle lift tenant a",
+            "PUT /v1/tenants/a/throttle",
+            json!({}),
+        ),
+        (
+            "queue put q --ageing 1m --allowed-tenants a,b",
+            "PUT /v1/queues/q",
+            json!({"ageing": "1m", "allowed_tenants": ["a", "b"]}),
+        ),
+        (
+            "execution submit --kind k --concurrency-key db --key-slots 2 --prefers a=b",
+            "POST /v1/tenants/default/executions",
+            work,
+        ),
+    ] {
+        let server = serve(&[(200, "{}")]);
+        let (code, _, err) = punctual(&server.url, &words.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, 0, "{words}: {err}");
+        assert_eq!(server.request(0), (line.to_owned(), body));
+    }
+}

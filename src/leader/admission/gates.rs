@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::admission::Admission;
 use crate::lines::HeldBy;
 use punctual_base::ids::{QueueNo, TenantNo};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::brake::BrakeScope;
 use punctual_model::command::outcome::{LineValue, ReadyItem};
 use punctual_model::queue::QueueOrder;
@@ -49,6 +49,15 @@ impl Admission {
             queue: Some(queue),
             ..Subject::default()
         };
+        let of_cluster = gates::Gate::ClusterThrottle;
+        if of_cluster.throttle(resident, subject).is_some() {
+            let granting = self.tenant_granting.values().sum();
+            let gate = judge(&[of_cluster], resident, now, subject, granting);
+            if gate != Gate::Open {
+                self.behind_cluster.insert(queue);
+                return gate;
+            }
+        }
         judge(
             gates::Gate::OF_QUEUE,
             resident,
@@ -135,25 +144,31 @@ impl Picked {
         &self,
         resident: &Resident,
         now: Timestamp,
-        tenant: TenantNo,
+        (queue, tenant): (QueueNo, TenantNo),
         item: &LineValue,
     ) -> Option<(HeldBy, Option<Timestamp>)> {
-        use gates::Gate::{KeyBrake, KeyLimit, KeyRate};
+        use gates::Gate::{KindBrake, KindPause, KindThrottle};
         let subject = subject_of(tenant, item);
+        let in_queue = Subject {
+            queue: Some(queue),
+            ..subject
+        };
         let (gate, hold) =
-            gates::first(gates::Gate::OF_ITEM, resident, now, subject, 0).or_else(|| {
+            gates::first(gates::Gate::OF_ITEM, resident, now, in_queue, 0).or_else(|| {
                 let mut taken = self.take(resident, now, subject);
                 taken.find_map(|(gate, _, taken)| Some((gate, gates::Hold::Until(taken.err()?))))
             })?;
         let by = match (gate, &item.concurrency_key) {
-            (KeyLimit | KeyBrake | KeyRate, Some(key)) => HeldBy::Key(key.clone()),
-            _ => HeldBy::Kind(item.kind.clone()),
+            (KindPause | KindBrake | KindThrottle, _) | (_, None) => {
+                HeldBy::Kind(item.kind.clone())
+            }
+            (_, Some(key)) => HeldBy::Key(key.clone()),
         };
         Some((by, hold.until()))
     }
 }
 
-fn subject_of(tenant: TenantNo, item: &LineValue) -> Subject<'_> {
+pub(super) fn subject_of(tenant: TenantNo, item: &LineValue) -> Subject<'_> {
     Subject {
         tenant: Some(tenant),
         queue: None,
@@ -183,6 +198,10 @@ pub(super) fn weight(resident: &Resident, queue: QueueNo, tenant: TenantNo) -> u
         .get(&queue)
         .and_then(|q| q.spec.weights.get(&row.id));
     u64::from(own.copied().unwrap_or(row.spec.weight)).max(1)
+}
+
+pub(super) fn ageing(resident: &Resident, queue: QueueNo) -> Option<Millis> {
+    resident.queues.get(&queue)?.spec.ageing
 }
 
 pub(super) fn is_priority_first(resident: &Resident, queue: QueueNo) -> bool {

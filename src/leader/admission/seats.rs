@@ -11,6 +11,12 @@ use punctual_base::time::Timestamp;
 use punctual_base::width;
 
 impl Admission {
+    /// Lower for a queue that has not been served for longer.
+    #[must_use]
+    pub fn last_pick(&self, queue: QueueNo) -> u64 {
+        self.queues.get(&queue).map_or(0, |lines| lines.last_pick)
+    }
+
     /// Changes a line and gives it the seat that follows; forgets it when nothing of it is left.
     pub(super) fn with(
         &mut self,

@@ -34,6 +34,7 @@ impl Admission {
         let gone = matches!(why, Some(GrantRefusal::NotReady | GrantRefusal::KeyFull));
         let hint = item.hint.clone();
         let offer = offer_of(resident, item);
+        let rank = offer.order.0;
         self.with(queue, tenant, |sharer| {
             sharer.leased = sharer.leased.saturating_sub(1);
             if !gone {
@@ -47,7 +48,8 @@ impl Admission {
                 GrantRefusal::NotReady
                 | GrantRefusal::KeyFull
                 | GrantRefusal::Namesake
-                | GrantRefusal::Braked,
+                | GrantRefusal::Braked
+                | GrantRefusal::Throttled,
             ) => {}
             Some(GrantRefusal::QueueFull) => self.shut_queue(queue, soon),
             Some(GrantRefusal::TenantFull) => self.shut_tenant(queue, tenant, soon),
@@ -71,7 +73,7 @@ impl Admission {
                     self.shut_tenant(queue, tenant, until);
                 } else if let Some(key) = &hint.concurrency_key {
                     let by = HeldBy::Key(key.clone());
-                    self.with(queue, tenant, |s| s.line.hold(by.clone(), &hint));
+                    self.with(queue, tenant, |s| s.line.hold(by.clone(), rank, &hint));
                     self.note_hold((queue, tenant), by, Some(until));
                 }
             }
@@ -115,6 +117,7 @@ impl Admission {
         });
         let mut queues = self.free_tenant(tenant);
         queues.insert(queue);
+        queues.append(&mut self.behind_cluster);
         if let Some(key) = key {
             let held = self.key_holds.remove(&(tenant, key.to_owned()));
             for queue in held.unwrap_or_default() {

@@ -83,6 +83,7 @@ impl Bench {
                 payload_len: 100,
                 concurrency_key: key.map(str::to_owned),
                 requires: std::collections::BTreeMap::new(),
+                prefers: None,
             },
         };
         self.admission.offer(&self.resident, item);

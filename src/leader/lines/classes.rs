@@ -2,15 +2,23 @@
 
 use std::sync::Arc;
 
+use crate::lines::order::aged;
 use crate::lines::{CLASSES_MAX, Class, Edge, HeldBy, Line, ROOM, ROOM_LEAST, Window};
 use punctual_model::command::outcome::LineValue;
 
 impl Line {
     /// The class of an item, made if need be; `None`: there is no room for one more.
-    pub(super) fn class_for(&mut self, value: &LineValue, is_limited: bool) -> Option<Arc<Class>> {
+    pub(super) fn class_for(
+        &mut self,
+        rank: u8,
+        value: &LineValue,
+        is_limited: bool,
+    ) -> Option<Arc<Class>> {
         let mut class = Class {
             kind: value.kind.clone(),
             requires: value.requires.clone(),
+            prefers: value.prefers.clone(),
+            rank: (self.ageing.is_some() || value.prefers.is_some()).then_some(rank),
             key: value.concurrency_key.clone(),
         };
         if class.key.is_some() {
@@ -25,7 +33,7 @@ impl Line {
         if let Some((known, _)) = self.classes.get_key_value(&class) {
             return Some(Arc::clone(known));
         }
-        if self.classes.len() >= CLASSES_MAX {
+        if !self.has_room() {
             return None;
         }
         let class = Arc::new(class);
@@ -52,11 +60,14 @@ impl Line {
             let from = Arc::clone(from);
             self.change(&from, |w| {
                 window.edge = w.edge.clone();
-                let items = std::mem::take(&mut w.items).into_iter();
-                (window.items, w.items) = items.partition(|(_, v)| v.concurrency_key == class.key);
+                window.items = w
+                    .items
+                    .extract_if(.., |_, v| v.concurrency_key == class.key)
+                    .collect();
             });
         }
         self.classes.insert(Arc::clone(&class), window);
+        self.keyed += 1;
         class
     }
 
@@ -73,13 +84,15 @@ impl Line {
         if head != window.head.as_ref() {
             let head = head.cloned();
             if let Some(old) = std::mem::replace(&mut window.head, head.clone()) {
-                self.heads.remove(&old);
+                self.heads.remove(&aged(&old, self.ageing));
             }
             if let Some(new) = head {
-                self.heads.insert(new, Arc::clone(class));
+                self.heads
+                    .insert(aged(&new, self.ageing).into_owned(), Arc::clone(class));
             }
         }
         if window.items.is_empty() && self.knows_as_much_without(class) {
+            self.keyed -= usize::from(class.key.is_some());
             let held = self.classes.remove(class).and_then(|w| w.held);
             if let Some(by) = held {
                 self.unlist(&by, class);
@@ -109,6 +122,11 @@ impl Line {
                 self.held.remove(by);
             }
         }
+    }
+
+    /// Whether one more class may be made. Those of keys do not count, or full keys would shut other work out.
+    pub(super) fn has_room(&self) -> bool {
+        self.classes.len() - self.keyed < CLASSES_MAX
     }
 
     /// Items that one class may hold.

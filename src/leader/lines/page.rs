@@ -74,6 +74,10 @@ pub fn read(
                 return ControlFlow::Break(());
             }
             page.looked += 1;
+            if last.first() != key.get(prefix.len()) {
+                // Another priority may be another class.
+                seen.clear();
+            }
             last.clear();
             last.extend_from_slice(key.get(prefix.len()..).unwrap_or_default());
             match look_at(&last, bytes, &mut seen, &mut page) {

@@ -36,6 +36,7 @@ fn value(kind: &str) -> LineValue {
         payload_len: 0,
         concurrency_key: None,
         requires: Labels::new(),
+        prefers: None,
     }
 }
 
@@ -63,7 +64,7 @@ fn takes(kind: &str) -> Filter {
 }
 
 fn found(line: &Line, filter: &Filter) -> Option<u64> {
-    let (order, _) = line.find(filter)?;
+    let (order, _) = line.find(filter, Timestamp::EPOCH)?;
     Some(order.1.since(Timestamp::EPOCH).0)
 }
 
@@ -126,6 +127,72 @@ fn what_happens_while_a_page_is_read_is_merged() {
 }
 
 #[test]
+fn a_rare_class_is_read_on_while_another_has_work() {
+    let mut stored = Stored::default();
+    let mut line = Line::empty();
+    // More than memory keeps of `rare`, a stretch that nobody takes, the last one, and new work behind that.
+    for (range, kind) in [
+        (0..5_000, "rare"),
+        (5_000..9_000, "other"),
+        (9_000..9_001, "rare"),
+        (9_001..9_002, "new"),
+    ] {
+        for n in range {
+            stored.0.insert(order(n), value(kind));
+            line.offer(offer(order(n), value(kind)));
+        }
+    }
+    let mut filter = takes("rare");
+    filter
+        .kinds
+        .get_or_insert_default()
+        .insert(value("new").kind);
+    for n in 0..5_000 {
+        line.take(&order(n)).expect("the first of its class");
+        stored.0.remove(&order(n));
+        // Pages come later than the grants that want them.
+        if found(&line, &filter) != Some(n + 1) {
+            read_all(&mut line, &stored);
+        }
+    }
+    assert_eq!(found(&line, &filter), Some(9_000));
+}
+
+#[test]
+fn rows_that_a_page_passed_by_are_not_lost_behind_known_ones() {
+    let mut stored = Stored::default();
+    stored.0.extend((0..1_000).map(|n| (order(n), value("a"))));
+    let mut line = Line::unread();
+    read_all(&mut line, &stored);
+    // For another class a page is read from further ahead. It passes by all from the second on, up to the end.
+    line.want(Some(Edge::Start));
+    line.begin_page().expect("it wants one");
+    let items = (0..2).map(|n| offer(order(n), value("a"))).collect();
+    line.end_page(Page {
+        items,
+        passed_by: [order(1)].into(),
+        looked: 1_000,
+        last: None,
+    });
+    for n in 0..1_000 {
+        assert_eq!(sought(&mut line, &stored, &takes("a")).0, Some(n));
+        line.take(&order(n));
+        stored.0.remove(&order(n));
+    }
+}
+
+#[test]
+fn more_full_keys_than_classes_shut_no_other_work_out() {
+    let mut line = Line::empty();
+    for n in 0..CLASSES_MAX as u64 {
+        let item = keyed("a", &n.to_string());
+        line.offer(offer(order(n), item));
+    }
+    line.offer(offer(order(99_999), value("b")));
+    assert_eq!(found(&line, &takes("b")), Some(99_999));
+}
+
+#[test]
 fn a_flood_while_a_page_is_read_makes_it_be_read_again() {
     let mut line = Line::unread();
     let wanted = line.begin_page().expect("it wants one");
@@ -154,7 +221,7 @@ fn a_backlog_that_cannot_go_hides_nothing_and_takes_no_room() {
             line.offer(offer(order(n), blocked.clone()));
         }
         if blocked.concurrency_key.is_some() {
-            line.hold(HeldBy::Key("full".into()), &blocked);
+            line.hold(HeldBy::Key("full".into()), 4, &blocked);
         }
         assert!(line.len() <= 2 * ROOM, "{} in memory", line.len());
         for n in 100_000..100_010 {
@@ -204,7 +271,7 @@ fn what_is_held_at_the_head_of_an_unread_line_is_passed_by() {
     let mut line = Line::unread();
     read_all(&mut line, &stored);
     assert_eq!(head(&line), Some(0));
-    line.hold(HeldBy::Kind(value("paused").kind), &value("paused"));
+    line.hold(HeldBy::Kind(value("paused").kind), 4, &value("paused"));
     read_all(&mut line, &stored);
     assert_eq!(head(&line), Some(5_000));
 }
@@ -224,7 +291,9 @@ fn a_class_that_grew_too_large_forgets_its_far_end_only() {
         Some(3),
         "a higher priority is seen at once"
     );
-    let first = line.find(&Filter::default()).map(|(o, _)| o.clone());
+    let first = line
+        .find(&Filter::default(), Timestamp::EPOCH)
+        .map(|(o, _)| o.clone());
     line.take(&first.expect("there"));
     for n in 0..=2 * ROOM as u64 {
         assert_eq!(head(&line), Some(n));
@@ -242,11 +311,11 @@ fn held_classes_step_aside_and_come_back_in_their_place() {
         line.offer(offer(order(n), keyed("a", if n < 3 { "k" } else { "l" })));
     }
     let by = HeldBy::Key("k".into());
-    line.hold(by.clone(), &keyed("a", "k"));
+    line.hold(by.clone(), 4, &keyed("a", "k"));
     assert_eq!(head(&line), Some(3));
     line.release(&by);
     assert_eq!(head(&line), Some(1));
-    line.hold(by, &keyed("a", "k"));
+    line.hold(by, 4, &keyed("a", "k"));
     line.withdraw(&order(1));
     line.release_all();
     assert_eq!(head(&line), Some(2));
@@ -264,7 +333,7 @@ fn a_key_is_told_apart_from_the_time_on_when_it_holds_something() {
         stored.0.insert(order(n), one.value.clone());
         line.offer(one);
     }
-    line.hold(HeldBy::Key("slow".into()), &keyed("a", "slow"));
+    line.hold(HeldBy::Key("slow".into()), 4, &keyed("a", "slow"));
     assert_eq!(
         sought(&mut line, &stored, &Filter::default()).0,
         Some(40_000)
@@ -356,10 +425,10 @@ proptest! {
                 }
                 Op::Grant(kind) => {
                     let filter = kind.map_or_else(Filter::default, |k| takes(&format!("k{k}")));
-                    while let Some((place, value)) = line.find(&filter) {
+                    while let Some((place, value)) = line.find(&filter, Timestamp::EPOCH) {
                         let (place, value) = (place.clone(), value.clone());
                         if let Some(key) = value.concurrency_key.clone().filter(|k| held.contains(k)) {
-                            line.hold(HeldBy::Key(key), &value);
+                            line.hold(HeldBy::Key(key), 4, &value);
                             continue;
                         }
                         let first = stored.0.iter().find(|(_, v)| **v == value);
@@ -393,7 +462,7 @@ proptest! {
         line.release_all();
         line.look_deeper(&Filter::default());
         read_all(&mut line, &stored);
-        prop_assert_eq!(line.find(&Filter::default()).map(|(o, _)| o), stored.0.keys().next());
+        prop_assert_eq!(line.find(&Filter::default(), Timestamp::EPOCH).map(|(o, _)| o), stored.0.keys().next());
         prop_assert_eq!(line.len(), stored.0.len());
     }
 }

@@ -138,6 +138,7 @@ impl Office {
         for item in items {
             let (queue, tenant) = (item.queue, item.tenant);
             self.dirty.insert(queue);
+            self.dirty.extend(self.admission.landed(&item));
             match results.next() {
                 Some(GrantResult::Granted(one)) => {
                     self.dirty.extend(self.admission.granted(queue, tenant));

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::inbox::Message;
 use crate::lines::Filter;
 use crate::office::Office;
+use crate::sweeps::has_free_slot;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::outcome::ReadyItem;
@@ -167,14 +168,6 @@ impl Office {
             self.admission.offer(&resident, item);
         }
     }
-}
-
-fn has_free_slot(resident: &Resident, name: &KeyName) -> bool {
-    let leased = resident.key_leased.get(name).copied().unwrap_or(0);
-    resident
-        .keys
-        .get(name)
-        .is_some_and(|state| state.parked > 0 && state.max_leased.is_none_or(|max| leased < max))
 }
 
 /// What workers take that wait in queues where the tenant has something parked.

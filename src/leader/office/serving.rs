@@ -160,7 +160,10 @@ impl Office {
         }
         let replica = Arc::clone(&self.shared.replica);
         let resident = replica.resident();
-        for queue in std::mem::take(&mut self.dirty) {
+        // Queues take turns at what they share: the slots of a key, a tenant or the cluster.
+        let mut dirty: Vec<QueueNo> = std::mem::take(&mut self.dirty).into_iter().collect();
+        dirty.sort_by_key(|queue| self.admission.last_pick(*queue));
+        for queue in dirty {
             self.serve_queue(&resident, queue);
         }
     }

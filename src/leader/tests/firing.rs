@@ -265,6 +265,7 @@ async fn a_paused_tenant_skips_and_a_timed_pause_is_lifted() {
             since: START,
             until: Some(leader.now().plus(Millis::secs(60))),
         }),
+        ramp: None,
     };
     let pause = envelope(Command::Admin(AdminCommand::SetPause(pause)));
     leader.submit(vec![pause]).await.expect("an answer");

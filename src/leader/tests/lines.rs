@@ -7,9 +7,6 @@ use crate::testing::START;
 use punctual_model::command::admin::{AdminCommand, PauseScope, PutKey, SetPause};
 use punctual_model::policy::{PauseInfo, RateLimit};
 
-/// More than any window of a line.
-const BACKLOG: usize = 6_000;
-
 fn kind(name: &str) -> Kind {
     Kind::new(name).expect("a good kind")
 }
@@ -68,7 +65,15 @@ async fn blocked(case: usize, leader: &Arc<Leader>) -> (JobTemplate, Claim) {
             };
             let scope = PauseScope::Kind(kind("front"));
             let pause = Some(pause);
-            administer(leader, AdminCommand::SetPause(SetPause { scope, pause })).await;
+            administer(
+                leader,
+                AdminCommand::SetPause(SetPause {
+                    scope,
+                    pause,
+                    ramp: None,
+                }),
+            )
+            .await;
         }
         _ => {
             let rate = RateLimit {
@@ -86,12 +91,22 @@ async fn blocked(case: usize, leader: &Arc<Leader>) -> (JobTemplate, Claim) {
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_that_cannot_go_costs_others_neither_time_nor_reading() {
+    others_pass_a_backlog_of(6_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "a million executions"]
+async fn a_million_that_cannot_go_cost_others_neither_time_nor_reading() {
+    others_pass_a_backlog_of(1_000_000).await;
+}
+
+async fn others_pass_a_backlog_of(backlog: usize) {
     for case in 0..4 {
         let cluster = Cluster::new(30, 2);
         cluster.elect(0);
         let leader = cluster.leader().await;
         let (front, claim) = blocked(case, &leader).await;
-        submit_many(&leader, "work", BACKLOG, &front).await;
+        submit_many(&leader, "work", backlog, &front).await;
         if case == 3 {
             // The one that the rate lets through.
             let first = leader.claim(claim.clone()).await.expect("an answer");
@@ -119,7 +134,7 @@ async fn a_backlog_that_cannot_go_costs_others_neither_time_nor_reading() {
         }
         assert!(begin.elapsed().as_millis() < 1_000, "{:?}", begin.elapsed());
         let read = rows_read(&cluster) - read;
-        assert!(read < 1.2 * BACKLOG as f64, "case {case}: {read} rows");
+        assert!(read < 1.2 * backlog as f64, "case {case}: {read} rows");
     }
 }
 
@@ -169,4 +184,29 @@ async fn a_short_claim_gets_what_stands_behind_a_key_that_has_become_full() {
         assert_eq!(claimed.expect("an answer").leases.len(), 1);
     }
     cluster.check();
+}
+
+/// The leader decides on a promotion, and a person's change reaches the log before it.
+#[tokio::test(start_paused = true)]
+async fn a_promotion_undoes_no_change_of_a_limit() {
+    let cluster = Cluster::one(33).await;
+    let leader = cluster.leader().await;
+    at_level_2(&cluster).await;
+    limit_key(&leader, Some(0), None).await;
+    let mut keyed = template();
+    keyed.concurrency_key = Some("k".into());
+    submit_many(&leader, "work", 50, &keyed).await;
+    limit_key(&leader, Some(5), None).await;
+    let promotion = crate::sweeps::promotions(&cluster.replica().resident()).remove(0);
+    limit_key(&leader, Some(0), None).await;
+    administer(&leader, promotion).await;
+    let claim = a_claim(&worker("w"), "work", 1, Millis::ZERO);
+    assert!(
+        leader
+            .claim(claim)
+            .await
+            .expect("an answer")
+            .leases
+            .is_empty()
+    );
 }

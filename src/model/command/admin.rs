@@ -9,6 +9,7 @@ use crate::due::Level;
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
 use crate::tenant::TenantSpec;
+use crate::throttle::ThrottleSpec;
 use punctual_base::ids::{Kind, QueueId, TenantId, TokenId};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -35,9 +36,13 @@ pub enum AdminCommand {
     DeleteQueue(DeleteQueue),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
+    /// Lets parked work take the free slots of its key.
+    PromoteParked(PromoteParked),
+    /// Sets or removes a throttle.
+    PutThrottle(PutThrottle),
     /// Sets or removes a brake.
     PutBrake(Box<PutBrake>),
-    /// Pauses or resumes the cluster, a tenant, a queue or a kind.
+    /// Pauses or resumes the cluster, a tenant, a queue, a kind or a key.
     SetPause(SetPause),
     /// Sets the zone data release in use, or the index base.
     PutSettings(PutSettings),
@@ -137,7 +142,7 @@ pub struct DeleteQueue {
     pub expect: Expect,
 }
 
-/// Sets the limits of a concurrency key; promotes what a higher limit admits (bounded; the leader repeats it).
+/// Sets the limits of a concurrency key; promotes what a higher limit admits (bounded; [`PromoteParked`] goes on).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutKey {
     pub tenant: TenantId,
@@ -146,6 +151,22 @@ pub struct PutKey {
     pub max_leased: Option<u32>,
     /// Grants per span.
     pub rate: Option<RateLimit>,
+}
+
+/// Promotes parked executions as far as the limits that hold then allow (bounded; the leader repeats it).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PromoteParked {
+    pub tenant: TenantId,
+    pub key: String,
+}
+
+/// Sets the limits of a throttle; its ramp goes on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutThrottle {
+    /// A queue or tenant must exist.
+    pub scope: PauseScope,
+    /// `None` removes the throttle, with its ramp.
+    pub spec: Option<ThrottleSpec>,
 }
 
 /// Sets or removes a brake. One that is not released stays so under a new definition, and begins again with probes.
@@ -157,7 +178,7 @@ pub struct PutBrake {
     pub spec: Option<BrakeSpec>,
 }
 
-/// What a pause holds.
+/// What a pause or a throttle holds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PauseScope {
     /// Everything.
@@ -168,6 +189,22 @@ pub enum PauseScope {
     Queue(QueueId),
     /// One kind, in every queue.
     Kind(Kind),
+    /// One concurrency key, in every queue.
+    Key { tenant: TenantId, key: String },
+}
+
+impl PauseScope {
+    /// What it is and which one, as the audit log and stored keys say it.
+    #[must_use]
+    pub fn words(&self) -> (&'static str, String) {
+        match self {
+            Self::Cluster => ("cluster", "cluster".to_owned()),
+            Self::Tenant(id) => ("tenant", id.to_string()),
+            Self::Queue(id) => ("queue", id.to_string()),
+            Self::Kind(kind) => ("kind", kind.to_string()),
+            Self::Key { tenant, key } => ("key", format!("{tenant}/{key}")),
+        }
+    }
 }
 
 /// Sets (`Some`) or lifts (`None`) a pause. A repeat of the present state changes nothing.
@@ -177,6 +214,8 @@ pub struct SetPause {
     pub scope: PauseScope,
     /// The pause (`since` is set by apply), or `None` to resume.
     pub pause: Option<PauseInfo>,
+    /// Time in which grants come up to full speed, from this resume or from `until` of this pause.
+    pub ramp: Option<Millis>,
 }
 
 /// Settings of the cluster; `None` leaves one as it is.

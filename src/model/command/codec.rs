@@ -221,6 +221,8 @@ macro_rules! commands {
             5, 1: Admin(AdminCommand::PutQueue(PutQueue)), |_| 1;
             6, 1: Admin(AdminCommand::DeleteQueue(DeleteQueue)), |_| 1;
             7, 1: Admin(AdminCommand::PutKey(PutKey)), |_| 1;
+            120, 1: Admin(AdminCommand::PromoteParked(PromoteParked)), |_| 1;
+            121, 1: Admin(AdminCommand::PutThrottle(PutThrottle)), |_| 1;
             8, 1: Admin(AdminCommand::SetPause(SetPause)), |_| 1;
             9, 1: Admin(AdminCommand::PutSettings(PutSettings)), |_| 1;
             10, 1: Admin(AdminCommand::RaiseLevel(RaiseLevel)), |_| 1;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::due::DueEntry;
 use crate::execution::{AttemptOutcome, ExecutionState, FinalReason};
 use crate::lease::Lease;
+use crate::policy::Preference;
 use crate::schedule::SkipReason;
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
@@ -154,6 +155,8 @@ pub enum GrantRefusal {
     Namesake,
     /// A brake lets no more through just now.
     Braked,
+    /// A throttle, or a limit of its key that does not park it, lets no more through just now. It stays where it is.
+    Throttled,
 }
 
 /// The answer to one item of a report.
@@ -316,6 +319,8 @@ pub enum Quota {
     Resources,
     /// Policies in the cluster.
     Policies,
+    /// Throttles and ramps in the cluster.
+    Throttles,
 }
 
 impl Quota {
@@ -337,6 +342,7 @@ impl Quota {
             Self::Operations => "operations_max",
             Self::Dependents => "dependents_max",
             Self::Brakes => "brakes_max",
+            Self::Throttles => "throttles_max",
         }
     }
 }
@@ -364,6 +370,8 @@ pub struct LineValue {
     pub concurrency_key: Option<String>,
     /// Labels that the worker must show.
     pub requires: std::collections::BTreeMap<String, String>,
+    /// Workers that get it first.
+    pub prefers: Option<Box<Preference>>,
 }
 
 /// What apply tells the leader to do. Data, not action; delivered after the entry is in the store.

@@ -8,11 +8,11 @@ use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
-use punctual_model::command::admin::PutKey;
-use punctual_model::command::outcome::{Quota, Refusal, Written};
+use punctual_model::command::admin::{PromoteParked, PutKey};
+use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 
 /// Most concurrency keys with limits or parked work, over all tenants: they are held in memory.
-pub(crate) const KEYS_MAX: u64 = 100_000;
+pub(crate) const KEYS_MAX: u64 = punctual_base::limits::KEYS.max;
 /// Most executions promoted by one command. The leader repeats it while some are parked and slots are free.
 const PROMOTED_MAX: u32 = 100;
 
@@ -61,6 +61,21 @@ impl Apply for PutKey {
         }
         promote(context, tenant, &self.key)?;
         Ok(Ok(written(did, context.revision())))
+    }
+}
+
+impl Apply for PromoteParked {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        if let Ok(tenant) = context.tenant(&self.tenant) {
+            promote(context, tenant, &self.key)?;
+        }
+        Ok(Ok(Outcome::Done))
     }
 }
 

@@ -108,6 +108,10 @@ impl Apply for PutQueue {
             row.spec = self.spec.clone();
             row.revision = revision;
         }
+        match self.spec.defaults {
+            Some(_) => context.state.with_defaults.insert(no),
+            None => context.state.with_defaults.remove(&no),
+        };
         context.audit(NO_TENANT, "queue.put", self.queue.to_string())?;
         review(context);
         Ok(Ok(written(did, revision)))

@@ -1,16 +1,19 @@
-//! Pauses of the cluster, a tenant, a queue or a kind. Those of a schedule are in `state::schedules`.
+//! Pauses of the cluster, a tenant, a queue, a kind or a key. Those of a schedule are in `state::schedules`.
 
+use super::limits::KEYS_MAX;
 use super::{review, written};
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
 use crate::prefetch::Rows;
+use crate::quotas::within;
 use crate::resident::Resident;
-use punctual_base::fault::Fault;
+use crate::throttles;
 use punctual_base::ids::{QueueNo, Revision, TenantNo};
 use punctual_model::command::Actor;
 use punctual_model::command::admin::{PauseScope, SetPause};
 use punctual_model::command::outcome::{Quota, Refusal, Written};
 use punctual_model::policy::PauseInfo;
+use punctual_model::throttle::Ramp;
 
 /// Most kinds paused at a time: they are part of the cluster's one row.
 pub(crate) const PAUSED_KINDS_MAX: u64 = punctual_base::limits::PAUSED_KINDS_MAX.max;
@@ -21,6 +24,16 @@ enum Found {
     Tenant(TenantNo),
     Queue(QueueNo),
     Kind,
+    Key((TenantNo, String)),
+}
+
+impl Found {
+    const fn owner(&self) -> TenantNo {
+        match self {
+            Self::Key((tenant, _)) => *tenant,
+            _ => NO_TENANT,
+        }
+    }
 }
 
 /// Sets or lifts a pause. A paused object that is paused again keeps its `since`; another `until`, reason or name
@@ -43,18 +56,35 @@ impl Apply for SetPause {
             since: present.as_ref().map_or(context.now, |p| p.since),
             ..pause
         });
-        if wanted == present || (wanted.is_none() && !may_lift(context, present.as_ref())) {
+        let is_same =
+            wanted == present || (wanted.is_none() && !may_lift(context, present.as_ref()));
+        let mut throttle = throttles::in_force(context, &self.scope);
+        let from = wanted
+            .as_ref()
+            .map_or(Some(context.now), |pause| pause.until);
+        let ramp = match wanted {
+            // The leader's lift leaves the ramp that the pause has asked for.
+            None if is_same || context.caller.actor == Actor::Leader => throttle.ramp,
+            _ => from.zip(self.ramp).map(|(from, span)| Ramp {
+                from,
+                until: from.plus(span),
+            }),
+        };
+        if is_same && ramp == throttle.ramp {
             return Ok(Ok(written(Written::Unchanged, revision)));
         }
-        let paused_kinds = context.state.cluster.paused_kinds.len() as u64;
-        if matches!(found, Found::Kind) && present.is_none() && paused_kinds >= PAUSED_KINDS_MAX {
-            return Ok(Err(Refusal::QuotaExceeded {
-                quota: Quota::PausedKinds,
-                limit: PAUSED_KINDS_MAX,
-                current: paused_kinds,
-            }));
+        if let Err(refusal) = room_for(context.state, &found, &self.scope) {
+            return Ok(Err(refusal));
         }
-        record(context, &self.scope, wanted.is_some())?;
+        if ramp != throttle.ramp {
+            (throttle.ramp, throttle.ramp_tat_ns) = (ramp, 0);
+            if let Err(refusal) = throttles::replace(context, throttle) {
+                return Ok(Err(refusal));
+            }
+        }
+        let (noun, target) = self.scope.words();
+        let verb = if wanted.is_some() { "pause" } else { "resume" };
+        context.audit(found.owner(), &format!("{noun}.{verb}"), target)?;
         set(context, &found, &self.scope, wanted);
         review(context);
         Ok(Ok(written(Written::Updated, context.revision())))
@@ -70,6 +100,7 @@ fn find(context: &Context<'_>, scope: &PauseScope) -> Result<Found, Refusal> {
             .map(Found::Queue)
             .ok_or(Refusal::QueueNotFound),
         PauseScope::Kind(_) => Ok(Found::Kind),
+        PauseScope::Key { tenant, key } => Ok(Found::Key((context.tenant(tenant)?, key.clone()))),
     }
 }
 
@@ -82,6 +113,10 @@ fn present(
     let state = &context.state;
     let cluster = &state.cluster;
     match (found, scope) {
+        (Found::Key(name), _) => {
+            let pause = state.keys.get(name).and_then(|row| row.paused.as_deref());
+            (pause.cloned(), Revision::default())
+        }
         (Found::Tenant(no), _) => state
             .tenants
             .get(no)
@@ -107,20 +142,34 @@ pub(crate) fn may_lift(context: &Context<'_>, present: Option<&PauseInfo>) -> bo
     context.caller.actor != Actor::Leader || pause.until.is_some_and(|until| until <= context.now)
 }
 
-fn record(context: &mut Context<'_>, scope: &PauseScope, paused: bool) -> Result<(), Fault> {
-    let (noun, target) = match scope {
-        PauseScope::Cluster => ("cluster", "cluster".to_owned()),
-        PauseScope::Tenant(id) => ("tenant", id.to_string()),
-        PauseScope::Queue(id) => ("queue", id.to_string()),
-        PauseScope::Kind(kind) => ("kind", kind.to_string()),
-    };
-    let verb = if paused { "pause" } else { "resume" };
-    context.audit(NO_TENANT, &format!("{noun}.{verb}"), target)
+/// The tenant in whose audit log changes of `scope` stand.
+///
+/// # Errors
+/// Its tenant or queue does not exist.
+pub(crate) fn owner_of(context: &Context<'_>, scope: &PauseScope) -> Result<TenantNo, Refusal> {
+    Ok(find(context, scope)?.owner())
+}
+
+/// Kinds and keys have no row until something is set for them.
+fn room_for(state: &Resident, found: &Found, scope: &PauseScope) -> Result<(), Refusal> {
+    let kinds = &state.cluster.paused_kinds;
+    match (found, scope) {
+        (Found::Key(name), _) if !state.keys.contains_key(name) => {
+            within(Quota::Keys, KEYS_MAX, state.keys.len() as u64)
+        }
+        (_, PauseScope::Kind(kind)) if !kinds.contains_key(kind) => {
+            within(Quota::PausedKinds, PAUSED_KINDS_MAX, kinds.len() as u64)
+        }
+        _ => Ok(()),
+    }
 }
 
 fn set(context: &mut Context<'_>, found: &Found, scope: &PauseScope, pause: Option<PauseInfo>) {
     let revision = context.revision();
     match (found, scope) {
+        (Found::Key((tenant, key)), _) => {
+            context.key_mut(*tenant, key).paused = pause.map(Box::new)
+        }
         (Found::Tenant(no), _) => {
             if let Some(row) = context.tenant_mut(*no) {
                 row.paused = pause;

@@ -453,6 +453,12 @@ fn in_force(world: &World, scope: &PauseScope) -> Option<punctual_model::policy:
         PauseScope::Tenant(_) => state.tenants[&TENANT].paused.clone(),
         PauseScope::Queue(_) => state.queues[&QueueNo::DEFAULT].paused.clone(),
         PauseScope::Kind(kind) => state.cluster.paused_kinds.get(kind).cloned(),
+        PauseScope::Key { key, .. } => state
+            .keys
+            .get(&(TENANT, key.clone()))?
+            .paused
+            .as_deref()
+            .cloned(),
     }
 }
 
@@ -473,6 +479,7 @@ fn the_leader_lifts_a_timed_pause_only_when_its_time_has_come() {
         let lift = SetPause {
             scope: PauseScope::Cluster,
             pause: None,
+            ramp: None,
         };
         world.apply(vec![by_leader(AdminCommand::SetPause(lift))]);
         world.state.cluster.paused.is_none()

@@ -22,7 +22,7 @@ impl Context<'_> {
         execution.state_since = self.now;
         execution.next_attempt_at = None;
         execution.line_at = Some(line_at);
-        execution.parked = self.key_is_full(execution);
+        execution.parked = self.key_is_full(execution) && self.may_park(execution);
         execution.due_key = execution.ready_deadline().map(|deadline| {
             let id = execution.id.as_str();
             self.arm(execution.tenant, DueKind::StartDeadline, id, deadline)
@@ -40,6 +40,15 @@ impl Context<'_> {
         let subject = Subject::of(execution);
         let hold = Gate::KeyLimit.look(self.state, self.now, subject, 0);
         hold.is_some()
+    }
+
+    /// A parked line is in strict order of priority. So work that ages stays in its ready line, where the leader passes it by.
+    #[must_use]
+    pub fn may_park(&self, execution: &Execution) -> bool {
+        self.state
+            .queues
+            .get(&execution.queue)
+            .is_none_or(|row| row.spec.ageing.is_none())
     }
 
     fn enter_line(&mut self, execution: &Execution) -> Result<(), Fault> {
@@ -155,6 +164,7 @@ pub fn ready_item(execution: &Execution, line_at: Timestamp) -> ReadyItem {
             payload_len: payload_len(execution),
             concurrency_key: execution.template.concurrency_key.clone(),
             requires: execution.template.requires.clone(),
+            prefers: execution.template.prefers.clone(),
         },
     }
 }

@@ -11,10 +11,12 @@ use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo, TokenId};
 use punctual_model::access::Token;
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::cluster::ClusterState;
+use punctual_model::command::admin::PauseScope;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::operation::{Operation, OperationId};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue, QueueSpec};
 use punctual_model::tenant::{Tenant, TenantUsage};
+use punctual_model::throttle::Throttle;
 use punctual_store::txn::Txn;
 use punctual_store::value::{self, Stored};
 use punctual_store::{Family, keys};
@@ -39,6 +41,7 @@ pub(super) struct Dirty {
     brakes: BTreeSet<BrakeScope>,
     counts: BTreeSet<(QueueNo, TenantNo)>,
     keys: BTreeSet<(TenantNo, String)>,
+    throttles: BTreeSet<PauseScope>,
 }
 
 impl Context<'_> {
@@ -121,6 +124,8 @@ impl Context<'_> {
         };
         self.state.queue_numbers.remove(&row.id);
         self.remove_brake(&BrakeScope::Queue(row.id.clone()));
+        self.remove_throttle(&PauseScope::Queue(row.id.clone()));
+        self.state.with_defaults.remove(&no);
         let left = DeletedQueue {
             id: row.id,
             deleted_at: self.now,
@@ -188,6 +193,22 @@ impl Context<'_> {
         let name = (tenant, key.to_owned());
         self.dirty.keys.insert(name.clone());
         self.state.keys.entry(name).or_default()
+    }
+
+    /// Writes a throttle; one that is over goes.
+    pub fn put_throttle(&mut self, row: Throttle) {
+        if row.is_over(self.now) {
+            return self.remove_throttle(&row.scope);
+        }
+        self.dirty.throttles.insert(row.scope.clone());
+        self.state.throttles.insert(row.scope.clone(), row);
+    }
+
+    /// Removes a throttle, if there is one.
+    pub fn remove_throttle(&mut self, scope: &PauseScope) {
+        if let Some(row) = self.state.throttles.remove(scope) {
+            self.dirty.throttles.insert(row.scope);
+        }
     }
 
     /// The counts of one line, to be changed.
@@ -268,7 +289,19 @@ impl Context<'_> {
                 self.state.queue_totals.remove(&queue);
             }
         }
-        for name in dirty.keys {
+        self.write_limits(dirty.keys, dirty.throttles)
+    }
+
+    fn write_limits(
+        &mut self,
+        names: BTreeSet<(TenantNo, String)>,
+        scopes: BTreeSet<PauseScope>,
+    ) -> Result<(), Fault> {
+        for scope in scopes {
+            let row = self.state.throttles.get(&scope);
+            write_or_delete(&mut self.txn, keys::throttle(&scope), row)?;
+        }
+        for name in names {
             if self.state.keys.get(&name) == Some(&KeyState::default()) {
                 self.state.keys.remove(&name);
             }

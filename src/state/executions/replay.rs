@@ -94,7 +94,10 @@ fn may_run_again(
 ) -> Result<Result<(), Refusal>, Fault> {
     if let Some(unique) = &dead.unique_key {
         let row = keys::unique(dead.tenant, unique);
-        if let Some(UniqueHolder { execution: holder }) = context.get(Family::Keys, &row)? {
+        if let Some(UniqueHolder {
+            execution: holder, ..
+        }) = context.get(Family::Keys, &row)?
+        {
             return Ok(Err(Refusal::UniqueKeyHeld { holder }));
         }
     }

@@ -115,7 +115,7 @@ fn move_to(
     let tenant = execution.tenant;
     lease_end::wait(context, execution, state, at)?;
     match key {
-        Some(key) if was_offered => parking::fill_slot(context, tenant, &key),
+        Some(key) if was_offered => parking::fill_slot(context, tenant, &key, 1),
         _ => Ok(()),
     }
 }

@@ -8,6 +8,7 @@ use crate::resident::Resident;
 use crate::{cancel, dependencies, history};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{OnConflict, SubmitExecution};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
@@ -47,11 +48,12 @@ impl Apply for SubmitExecution {
         {
             return Ok(known.map(|()| submitted(Written::Existing, tenant, id.clone())));
         }
-        let replaced = match by_unique_key(context, tenant, self)? {
-            Taken::Free => None,
+        let (replaced, behind) = match by_unique_key(context, tenant, self)? {
+            Taken::Free => (None, None),
+            Taken::Started(after) => (None, Some(after)),
             Taken::Refused(refusal) => return Ok(Err(refusal)),
             Taken::Existing(id) => return Ok(Ok(submitted(Written::Existing, tenant, id))),
-            Taken::Replaceable(holder) => Some(*holder),
+            Taken::Replaceable(holder) => (Some(*holder), None),
         };
         if let Err(refusal) = context.queue_admits(&self.queue, tenant) {
             return Ok(Err(refusal));
@@ -60,7 +62,8 @@ impl Apply for SubmitExecution {
         if let Err(refusal) = room_for(context, tenant, queue, replaced.as_ref()) {
             return Ok(Err(refusal));
         }
-        let mut awaited = match dependencies::look_up(context, tenant, self.after.as_ref())? {
+        let after = self.after.as_ref().or(behind.as_ref());
+        let mut awaited = match dependencies::look_up(context, tenant, after)? {
             Ok(awaited) => awaited,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -81,7 +84,7 @@ impl Apply for SubmitExecution {
             occurrence: None,
             cause: match self.replay_of {
                 Some(_) => Cause::Replay,
-                None if awaited.is_some() => Cause::Dependency,
+                None if self.after.is_some() => Cause::Dependency,
                 None => Cause::Submitted,
             },
             template: self.template.clone(),
@@ -148,6 +151,8 @@ enum Taken {
     Existing(ExecutionId),
     /// The holder gives way.
     Replaceable(Box<Execution>),
+    /// The new one waits for the holder.
+    Started(After),
     /// The holder stays.
     Refused(Refusal),
 }
@@ -161,21 +166,31 @@ fn by_unique_key(
         return Ok(Taken::Free);
     };
     let row = keys::unique(tenant, &unique.key);
-    let Some(UniqueHolder { execution: holder }) = context.get(Family::Keys, &row)? else {
+    let Some(UniqueHolder {
+        execution: holder,
+        next,
+    }) = context.get(Family::Keys, &row)?
+    else {
         return Ok(Taken::Free);
     };
     let is_leased = context.state.lease(tenant, &holder).is_some();
-    match unique.on_conflict {
-        OnConflict::ReturnExisting => Ok(Taken::Existing(holder)),
-        OnConflict::Replace if !is_leased => {
-            let row = keys::execution(tenant, &holder);
-            let execution: Execution = context.get(Family::Live, &row)?.ok_or_else(|| {
-                Fault::invariant(format!("holder {holder} of a unique key is not open"))
-            })?;
-            Ok(Taken::Replaceable(Box::new(execution)))
+    let row = || {
+        let found = context.get::<Execution>(Family::Live, &keys::execution(tenant, &holder))?;
+        found
+            .ok_or_else(|| Fault::invariant(format!("holder {holder} of a unique key is not open")))
+    };
+    Ok(match (unique.on_conflict, next) {
+        (OnConflict::BufferOne, Some(next)) => Taken::Existing(next),
+        (OnConflict::BufferOne, None) if !is_leased && row()?.started_at.is_none() => {
+            Taken::Existing(holder)
         }
-        OnConflict::Reject | OnConflict::Replace => {
-            Ok(Taken::Refused(Refusal::UniqueKeyHeld { holder }))
-        }
-    }
+        (OnConflict::BufferOne, None) if command.after.is_none() => Taken::Started(After {
+            executions: vec![holder],
+            run_if: RunIf::Ended,
+            otherwise: Otherwise::Cancel,
+        }),
+        (OnConflict::ReturnExisting, _) => Taken::Existing(holder),
+        (OnConflict::Replace, None) if !is_leased => Taken::Replaceable(Box::new(row()?)),
+        _ => Taken::Refused(Refusal::UniqueKeyHeld { holder }),
+    })
 }

@@ -8,10 +8,11 @@ use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::brake::BrakeSpec;
 use punctual_model::command::Expect;
-use punctual_model::command::admin::{AdminCommand, PauseScope, PutKey};
+use punctual_model::command::admin::{AdminCommand, PauseScope, PutKey, PutThrottle};
 use punctual_model::command::outcome::{GrantRefusal, GrantResult, Outcome};
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
+use punctual_model::throttle::ThrottleSpec;
 
 /// The leader asks about a queue, a tenant and an item in turn; apply asks about everything. Neither may know a gate that the
 /// other does not.
@@ -61,7 +62,13 @@ fn stir(world: &mut World, dice: &mut Dice) {
         probe_every: Millis::secs(2),
         ..BrakeSpec::default()
     });
-    match dice.below(11) {
+    let key = PauseScope::Key {
+        tenant: TenantId::default_tenant(),
+        key: "k".into(),
+    };
+    match dice.below(15) {
+        11 => drop(world.set_pause(key, pause)),
+        12.. => throttle(world, dice, key),
         0 => drop(world.set_pause(PauseScope::Cluster, pause)),
         1 => drop(world.set_pause(PauseScope::Tenant(TenantId::default_tenant()), pause)),
         2 => drop(world.set_pause(PauseScope::Queue(QueueId::default_queue()), pause)),
@@ -71,6 +78,7 @@ fn stir(world: &mut World, dice: &mut Dice) {
             let spec = QueueSpec {
                 max_leased: limit,
                 rate: dice.rate(),
+                max_leased_per_key: dice.one_in(3).then_some(1),
                 allowed_tenants: dice.one_in(5).then_some(closed),
                 ..QueueSpec::default()
             };
@@ -102,6 +110,22 @@ fn stir(world: &mut World, dice: &mut Dice) {
     }
 }
 
+fn throttle(world: &mut World, dice: &mut Dice, key: PauseScope) {
+    let scope = match dice.below(5) {
+        0 => PauseScope::Cluster,
+        1 => PauseScope::Tenant(TenantId::default_tenant()),
+        2 => PauseScope::Queue(QueueId::default_queue()),
+        3 => PauseScope::Kind(template().kind),
+        _ => key,
+    };
+    let spec = Some(ThrottleSpec {
+        max_leased: dice.limit(),
+        rate: dice.rate(),
+        until: Some(world.now.plus(Millis::secs(5))),
+    });
+    world.one(PutThrottle { scope, spec }.into());
+}
+
 fn fits(gate: Gate, why: GrantRefusal) -> bool {
     match why {
         GrantRefusal::RateLimited { .. } => gate.is_rate(),
@@ -112,7 +136,7 @@ fn fits(gate: Gate, why: GrantRefusal) -> bool {
 #[test]
 fn a_grant_is_refused_exactly_when_a_gate_holds_and_for_that_reason() {
     let (mut granted, mut met) = (0, BTreeSet::new());
-    for seed in 0..40 {
+    for seed in 0..80 {
         let mut dice = Dice(seed);
         let mut world = World::new();
         world.raise_level(2);

@@ -170,6 +170,7 @@ fn pause(world: &mut World, scope: PauseScope, until: Option<Timestamp>) {
     world.one(Command::Admin(AdminCommand::SetPause(SetPause {
         scope,
         pause,
+        ramp: None,
     })));
 }
 

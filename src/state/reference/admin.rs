@@ -48,6 +48,8 @@ impl Model {
             AdminCommand::PutQueue(c) => self.put_queue(c),
             AdminCommand::DeleteQueue(c) => self.delete_queue(&c.queue, c.expect),
             AdminCommand::PutKey(c) => self.put_key(c),
+            AdminCommand::PromoteParked(c) => Ok(self.promote_parked(c)),
+            AdminCommand::PutThrottle(c) => self.put_throttle(c),
             AdminCommand::PutBrake(c) => self.put_brake(c),
             AdminCommand::SetPause(c) => self.set_pause(c),
             AdminCommand::PutSettings(c) => self.put_settings(c),
@@ -174,6 +176,7 @@ impl Model {
         }
         self.queues.remove(&no);
         self.brakes.remove(&BrakeScope::Queue(id.clone()));
+        self.throttles.remove(&PauseScope::Queue(id.clone()));
         let left = DeletedQueue {
             id: id.clone(),
             deleted_at: self.now,
@@ -190,7 +193,7 @@ impl Model {
         let mut after = Limits {
             max_leased: command.max_leased,
             rate: command.rate,
-            tat_ns: before.tat_ns,
+            ..before.clone()
         };
         if before.rate != after.rate {
             after.tat_ns = 0;
@@ -202,7 +205,6 @@ impl Model {
         };
         if did != Written::Unchanged {
             self.limits.insert(name, after);
-            self.limits.retain(|_, limits| *limits != Limits::default());
             self.audit(
                 tenant,
                 "key.put",
@@ -215,18 +217,16 @@ impl Model {
     }
 
     fn set_pause(&mut self, command: &SetPause) -> Answer {
-        let (noun, target) = match &command.scope {
-            PauseScope::Cluster => ("cluster", "cluster".to_owned()),
-            PauseScope::Tenant(id) => ("tenant", id.to_string()),
-            PauseScope::Queue(id) => ("queue", id.to_string()),
-            PauseScope::Kind(kind) => ("kind", kind.to_string()),
-        };
         let (pause, revision) = self.pause_of(&command.scope)?;
         let wanted = command.pause.clone().map(|mut wanted| {
             wanted.since = pause.as_ref().map_or(self.now, |pause| pause.since);
             wanted
         });
-        if wanted == pause {
+        // A pause says anew what follows it, also one that is repeated.
+        let has_new_ramp = wanted
+            .as_ref()
+            .is_some_and(|pause| self.set_ramp(command, pause.until));
+        if wanted == pause && !has_new_ramp {
             return wrote(Written::Unchanged, revision);
         }
         if let (None, Some(present)) = (&wanted, &pause)
@@ -235,7 +235,10 @@ impl Model {
             return wrote(Written::Unchanged, revision);
         }
         let verb = if wanted.is_some() { "pause" } else { "resume" };
-        self.audit(0, &format!("{noun}.{verb}"), target);
+        if wanted.is_none() && self.caller.actor != Actor::Leader {
+            self.set_ramp(command, Some(self.now));
+        }
+        self.audit_scope(&command.scope, verb);
         self.write_pause(&command.scope, wanted)?;
         wrote(Written::Updated, self.revision())
     }
@@ -245,9 +248,19 @@ impl Model {
         self.caller.actor == Actor::Leader && pause.until.is_none_or(|until| until > self.now)
     }
 
-    fn pause_of(&self, scope: &PauseScope) -> Result<(Option<PauseInfo>, Revision), Refusal> {
+    pub(super) fn pause_of(
+        &self,
+        scope: &PauseScope,
+    ) -> Result<(Option<PauseInfo>, Revision), Refusal> {
         let cluster = &self.cluster;
         Ok(match scope {
+            PauseScope::Key { tenant, key } => {
+                let limits = self.limits.get(&(self.tenant(tenant)?, key.clone()));
+                (
+                    limits.and_then(|limits| limits.paused.clone()),
+                    Revision::default(),
+                )
+            }
             PauseScope::Cluster => (cluster.paused.clone(), cluster.revision),
             PauseScope::Kind(kind) => (cluster.paused_kinds.get(kind).cloned(), cluster.revision),
             PauseScope::Tenant(id) => {
@@ -276,6 +289,11 @@ impl Model {
                 let row = self.queues.get_mut(&no).expect("there");
                 row.paused = pause;
                 row.revision = revision;
+                return Ok(());
+            }
+            PauseScope::Key { tenant, key } => {
+                let name = (self.tenant(tenant)?, key.clone());
+                self.limits.entry(name).or_default().paused = pause;
                 return Ok(());
             }
             PauseScope::Cluster => self.cluster.paused = pause,

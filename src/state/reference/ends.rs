@@ -52,13 +52,13 @@ impl Model {
         let key = self.open[name].row.template.concurrency_key.clone();
         self.finish_with(name, state, reason, (Vec::new(), false));
         if let Some(key) = key.filter(|_| was_offered) {
-            self.fill_slot(name.0, &key);
+            self.fill_slot(name.0, &key, 1);
         }
     }
 
-    pub(super) fn fill_slot(&mut self, tenant: u32, key: &str) {
-        let free = self.free_slots(tenant, key).min(1);
-        self.promote(tenant, key, free, free + 4);
+    pub(super) fn fill_slot(&mut self, tenant: u32, key: &str, slots: u32) {
+        let free = self.free_slots(tenant, key).min(slots);
+        self.promote(tenant, key, free, 5);
     }
 
     pub(super) fn finish_with(

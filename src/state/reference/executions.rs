@@ -3,7 +3,7 @@
 use super::{Answer, Chosen, Model, Open, timer};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
-use punctual_model::after::{Awaited, Otherwise, Verdict};
+use punctual_model::after::{After, Awaited, Otherwise, RunIf, Verdict};
 use punctual_model::brake::BrakeScope;
 use punctual_model::command::executions::{
     CancelExecution, CancelMode, DeleteExecution, OnConflict, ProcessDue, SubmitExecution,
@@ -19,6 +19,13 @@ use punctual_model::schedule::JobTemplate;
 
 /// Tenant number and id.
 pub(super) type Name = (u32, String);
+
+/// What a submission meets at its unique key.
+enum Held {
+    Answers(ExecutionId),
+    /// Who gives way, and whom it waits for.
+    Passes(Option<Name>, Option<After>),
+}
 
 /// What a new execution is made of.
 pub(super) struct New {
@@ -55,6 +62,8 @@ impl Default for New {
                 retry: RetryPolicy::default(),
                 timeouts: Timeouts::default(),
                 notify: None,
+                key_slots: None,
+                prefers: None,
             },
             due_at: Timestamp::EPOCH,
             unique_key: None,
@@ -220,14 +229,13 @@ impl Model {
                 };
             }
         }
-        let leaving = match self.held_by(tenant, command)? {
-            Some((_, holder, false)) => return answer(Written::Existing, holder),
-            Some((name, _, true)) => Some(name),
-            None => None,
+        let (leaving, after) = match self.held_by(tenant, command)? {
+            Held::Answers(id) => return answer(Written::Existing, id),
+            Held::Passes(leaving, behind) => (leaving, behind.or(command.after.clone())),
         };
         self.may_put_into(&command.tenant, &command.queue)?;
         self.room(tenant, self.queue(&command.queue), leaving.as_ref())?;
-        let mut awaited = self.awaited(tenant, command.after.clone())?;
+        let mut awaited = self.awaited(tenant, after)?;
         let written = match &leaving {
             Some(name) => {
                 if let Some(awaited) = &mut awaited {
@@ -245,7 +253,7 @@ impl Model {
             queue,
             id: command.id.clone(),
             occurrence: None,
-            cause: match (replay, &awaited) {
+            cause: match (replay, &command.after) {
                 (true, _) => Cause::Replay,
                 (_, Some(_)) => Cause::Dependency,
                 _ => Cause::Submitted,
@@ -264,27 +272,46 @@ impl Model {
         answer(written, id)
     }
 
-    /// The holder of the unique key, and whether it gives way.
-    fn held_by(
-        &self,
-        tenant: u32,
-        command: &SubmitExecution,
-    ) -> Result<Option<(Name, ExecutionId, bool)>, Refusal> {
+    /// Those that have a unique key: the holder, then the one that waits for it.
+    pub(super) fn holders(&self, tenant: u32, key: &str) -> Vec<&Open> {
+        let has_it = |open: &&Open| {
+            open.row.tenant.0 == tenant && open.row.unique_key.as_deref() == Some(key)
+        };
+        let mut all: Vec<_> = self.open.values().filter(has_it).collect();
+        all.sort_by_key(|open| open.row.verdict() == Verdict::Waits);
+        all
+    }
+
+    fn held_by(&self, tenant: u32, command: &SubmitExecution) -> Result<Held, Refusal> {
         let Some(unique) = &command.unique else {
-            return Ok(None);
+            return Ok(Held::Passes(None, None));
         };
-        let mut holders = self.open.iter().filter(|(name, open)| {
-            name.0 == tenant && open.row.unique_key.as_ref() == Some(&unique.key)
-        });
-        let Some((name, open)) = holders.next() else {
-            return Ok(None);
-        };
-        let holder = open.row.id.clone();
-        match unique.on_conflict {
-            OnConflict::ReturnExisting => Ok(Some((name.clone(), holder, false))),
-            OnConflict::Replace if open.lease.is_none() => Ok(Some((name.clone(), holder, true))),
-            OnConflict::Reject | OnConflict::Replace => Err(Refusal::UniqueKeyHeld { holder }),
-        }
+        let is_new = |open: &Open| open.lease.is_none() && open.row.started_at.is_none();
+        Ok(
+            match (unique.on_conflict, &self.holders(tenant, &unique.key)[..]) {
+                (_, []) => Held::Passes(None, None),
+                (OnConflict::ReturnExisting, [first, ..]) => Held::Answers(first.row.id.clone()),
+                (OnConflict::BufferOne, [.., last]) if is_new(last) => {
+                    Held::Answers(last.row.id.clone())
+                }
+                (OnConflict::BufferOne, [only]) if command.after.is_none() => {
+                    let after = After {
+                        executions: vec![only.row.id.clone()],
+                        run_if: RunIf::Ended,
+                        otherwise: Otherwise::Cancel,
+                    };
+                    Held::Passes(None, Some(after))
+                }
+                (OnConflict::Replace, [only]) if only.lease.is_none() => {
+                    Held::Passes(Some((tenant, only.row.id.to_string())), None)
+                }
+                (_, [first, ..]) => {
+                    return Err(Refusal::UniqueKeyHeld {
+                        holder: first.row.id.clone(),
+                    });
+                }
+            },
+        )
     }
 
     // ---- lines and due times ----------------------------------------------------------------------------------
@@ -295,8 +322,7 @@ impl Model {
         row.state_since = self.now;
         row.next_attempt_at = None;
         row.line_at = Some(line_at);
-        let key = row.template.concurrency_key.as_ref();
-        row.parked = key.is_some_and(|key| self.free_slots(row.tenant.0, key) == 0);
+        row.parked = self.parks(row);
         let deadline = match row.started_at {
             None => row
                 .template
@@ -315,13 +341,7 @@ impl Model {
         let Some(max) = limits.max_leased else {
             return u32::MAX;
         };
-        let uses = |open: &&Open| {
-            open.row.tenant.0 == tenant
-                && open.lease.is_some()
-                && open.row.template.concurrency_key.as_deref() == Some(key)
-        };
-        let used = self.open.values().filter(uses).count();
-        max.saturating_sub(u32::try_from(used).expect("fits"))
+        max.saturating_sub(self.used_slots(tenant, key))
     }
 
     /// Lets the first parked ones of a key into their lines: until `wanted` of them are not held by their queue or kind,

@@ -6,8 +6,8 @@ use punctual_base::ids::{Kind, QueueId, Revision, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::brake::{BrakeScope, BrakeSpec};
 use punctual_model::command::admin::{
-    AdminCommand, AdvanceRetention, AdvanceWatermarks, DeleteQueue, PauseScope, PutBrake, PutKey,
-    PutQueue, PutSettings, PutTenant, RaiseLevel, SetPause, TakeOffice,
+    AdminCommand, AdvanceRetention, AdvanceWatermarks, DeleteQueue, PutBrake, PutKey, PutQueue,
+    PutSettings, PutTenant, RaiseLevel, SetPause, TakeOffice,
 };
 use punctual_model::command::{Actor, Batch, Command, Envelope, Expect, Idempotency};
 use punctual_model::due::{DueEntry, Level};
@@ -17,6 +17,7 @@ use punctual_model::tenant::TenantSpec;
 
 mod clocks;
 pub(super) mod control;
+pub(super) mod limits;
 mod operations;
 mod schedules;
 pub(super) mod tenants;
@@ -179,7 +180,7 @@ fn kind(dice: &mut Dice) -> Kind {
 }
 
 fn key(dice: &mut Dice) -> String {
-    dice.word(&["k1", "k2"]).to_owned()
+    dice.word(&["k1", "weighted"]).to_owned()
 }
 
 /// Mostly without a condition, sometimes one that holds, sometimes one that does not.
@@ -224,6 +225,7 @@ fn admin(model: &Model, dice: &mut Dice) -> AdminCommand {
             let expect = expect(row, dice);
             AdminCommand::DeleteQueue(DeleteQueue { queue, expect })
         }
+        12..=15 if dice.once_in(3) => limits::command(model, dice),
         12..=15 => AdminCommand::PutKey(PutKey {
             tenant: tenant(dice),
             key: key(dice),
@@ -325,19 +327,20 @@ fn put_queue(model: &Model, dice: &mut Dice) -> AdminCommand {
 }
 
 fn set_pause(model: &Model, dice: &mut Dice) -> AdminCommand {
-    let scope = match dice.below(4) {
-        0 => PauseScope::Cluster,
-        1 => PauseScope::Tenant(tenant(dice)),
-        2 => PauseScope::Queue(queue(dice)),
-        _ => PauseScope::Kind(kind(dice)),
-    };
+    let scope = limits::scope(dice);
     let pause = dice.once_in(3).then(|| PauseInfo {
         by: "ops".into(),
         reason: dice.maybe(|_| "deploy".to_owned()),
         since: model.now,
         until: dice.maybe(|dice| model.now.plus(Millis(*dice.pick(&[0, 5_000, 70_000])))),
     });
-    AdminCommand::SetPause(SetPause { scope, pause })
+    AdminCommand::SetPause(SetPause {
+        scope,
+        pause,
+        ramp: dice
+            .once_in(3)
+            .then(|| Millis(*dice.pick(&[3_000, 60_000]))),
+    })
 }
 
 fn put_brake(dice: &mut Dice) -> PutBrake {

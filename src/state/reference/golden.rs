@@ -37,6 +37,7 @@ use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
 use punctual_model::rows::KINDS;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_model::tenant::{Tenant, TenantUsage};
+use punctual_model::throttle::Throttle;
 use punctual_store::log::{LogBody, LogRecord, Position};
 use punctual_store::value::{self, Stored};
 use punctual_store::{Family, MemStore, StateStore};
@@ -98,6 +99,7 @@ fn print(line: &Line) -> String {
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
+            Throttle
             FeedState FeedRow ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord

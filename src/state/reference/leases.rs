@@ -132,6 +132,7 @@ impl Model {
             confirm_by_at: command.start_confirmation.map(|d| now.plus(d)),
             cancel_requested: false,
             progress: Vec::new(),
+            key_slots: row.template.key_slots,
         };
         self.granted.push(name.1.clone());
         self.event("execution.leased", &name);
@@ -154,7 +155,9 @@ impl Model {
     fn admit(&mut self, row: &Execution) -> Result<(), GrantRefusal> {
         let queue = &self.queues[&row.queue.0];
         let tenant = &self.tenants[&row.tenant.0];
+        let of_key = self.limits_of(row).paused;
         let pauses = [
+            of_key.as_ref(),
             self.cluster.paused.as_ref(),
             tenant.paused.as_ref(),
             queue.paused.as_ref(),
@@ -171,11 +174,11 @@ impl Model {
             .concurrency_key
             .clone()
             .map(|key| (row.tenant.0, key));
-        if name
-            .as_ref()
-            .is_some_and(|name| self.free_slots(name.0, &name.1) == 0)
-        {
+        if self.parks(row) {
             return Err(GrantRefusal::KeyFull);
+        }
+        if self.is_key_full(row, self.key_limit(row)) {
+            return Err(GrantRefusal::Throttled);
         }
         let in_queue = self.leased(|lease| lease.queue == row.queue);
         if queue.spec.max_leased.is_some_and(|max| in_queue >= max) {
@@ -185,8 +188,15 @@ impl Model {
         if tenant.spec.max_leased.is_some_and(|max| of_tenant >= max) {
             return Err(GrantRefusal::TenantFull);
         }
+        let throttles = self.pass_throttles(row).ok_or(GrantRefusal::Throttled)?;
         let brakes = self.pass_brakes(row).map_err(|_| GrantRefusal::Braked)?;
         self.spend_rates(row, name)?;
+        for throttle in throttles {
+            match throttle.is_over(self.now) {
+                true => self.throttles.remove(&throttle.scope),
+                false => self.throttles.insert(throttle.scope.clone(), throttle),
+            };
+        }
         self.brakes
             .extend(brakes.into_iter().map(|brake| (brake.scope.clone(), brake)));
         Ok(())
@@ -209,6 +219,9 @@ impl Model {
             .filter_map(|taken| taken.as_ref().err());
         if let Some(until) = refused.max() {
             return Err(GrantRefusal::RateLimited { until: *until });
+        }
+        if self.reserve(row) {
+            return Err(GrantRefusal::Throttled);
         }
         let [of_queue, of_tenant, of_key] = asked.map(|taken| taken.and_then(Result::ok));
         if let Some(tat) = of_queue {
@@ -472,6 +485,7 @@ impl Model {
 
     pub(super) fn end_lease(&mut self, name: &Name, ending: Ending) -> Followed {
         let (mut row, lease, next) = self.count_lease(name, &ending);
+        let freed = self.give_back(&row);
         if row.attempts.len() == 20 {
             row.attempts.remove(1);
         }
@@ -520,7 +534,7 @@ impl Model {
             }
         };
         if let Some(key) = &lease.concurrency_key {
-            self.fill_slot(name.0, key);
+            self.fill_slot(name.0, key, freed);
         }
         followed
     }

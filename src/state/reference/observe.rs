@@ -25,6 +25,7 @@ use punctual_model::operation::Operation;
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_model::tenant::{Tenant, TenantUsage};
+use punctual_model::throttle::Throttle;
 use punctual_store::{Family, View, due, value};
 
 /// A place in a line: queue (ready) or key (parked), tenant, 9 − priority, time, id; with the hint of a ready one.
@@ -43,6 +44,7 @@ pub(super) struct Observed {
     counts: BTreeMap<(u32, u32), LineCounts>,
     usage: BTreeMap<u32, TenantUsage>,
     keys: Named<KeyState>,
+    throttles: Vec<Throttle>,
     brakes: BTreeMap<BrakeScope, Brake>,
     schedules: Named<(Schedule, ScheduleStatus)>,
     former: BTreeMap<(u32, String, u64, u64), Schedule>,
@@ -54,7 +56,7 @@ pub(super) struct Observed {
     lines: BTreeMap<Place, Option<LineValue>>,
     due: BTreeSet<DueEntry>,
     chosen: Named<Chosen>,
-    unique: Named<String>,
+    unique: Named<Vec<String>>,
     control: BTreeMap<Vec<u8>, Vec<u8>>,
     history: BTreeMap<Vec<u8>, Record>,
     answers: BTreeMap<(u32, u32, [u8; 16]), IdempotencyRecord>,
@@ -89,6 +91,7 @@ impl Observed {
             differ_in("usage", &self.usage, &other.usage),
             differ_in("keys", &self.keys, &other.keys),
             differ_in("control plane", &self.control, &other.control),
+            differ("throttles", &self.throttles, &other.throttles),
             differ_in("chosen ids", &self.chosen, &other.chosen),
             differ_in("unique keys", &self.unique, &other.unique),
             differ_in("history", &self.history, &other.history),
@@ -131,6 +134,7 @@ pub(super) fn of_model(model: &Model) -> Observed {
         tokens: model.tokens.clone(),
         brakes: model.brakes.clone(),
         operations: model.operations.clone(),
+        throttles: model.throttles.values().cloned().collect(),
         chosen: model.chosen.clone(),
         control: model.control.rows(),
         history: model.history.clone(),
@@ -143,7 +147,10 @@ pub(super) fn of_model(model: &Model) -> Observed {
         key.max_leased = limits.max_leased;
         key.rate = limits.rate;
         key.rate_tat_ns = limits.tat_ns;
+        key.paused = limits.paused.clone().map(Box::new);
+        key.reserved = limits.reserved;
     }
+    seen.keys.retain(|_, key| *key != KeyState::default());
     for (name, planned) in &model.schedules {
         let pair = (planned.row.clone(), planned.status.clone());
         let line = (planned.row.queue.0, name.0);
@@ -157,6 +164,13 @@ pub(super) fn of_model(model: &Model) -> Observed {
     }
     for (name, open) in &model.open {
         see_open(&mut seen, name, open);
+        if let Some(key) = &open.row.unique_key {
+            let ids = model
+                .holders(name.0, key)
+                .into_iter()
+                .map(|open| open.row.id.to_string());
+            seen.unique.insert((name.0, key.clone()), ids.collect());
+        }
     }
     see_groups(&mut seen);
     seen
@@ -220,9 +234,6 @@ fn see_open(seen: &mut Observed, name: &(u32, String), open: &Open) {
     if let Some(body) = &open.body {
         seen.bodies.insert(name.clone(), body.clone());
     }
-    if let Some(key) = &row.unique_key {
-        seen.unique.insert((name.0, key.clone()), name.1.clone());
-    }
     let usage = seen.usage.entry(name.0).or_default();
     usage.open += 1;
     let counts = seen.counts.entry((row.queue.0, name.0)).or_default();
@@ -259,6 +270,7 @@ fn see_open(seen: &mut Observed, name: &(u32, String), open: &Open) {
             payload_len: u32::try_from(len).expect("fits"),
             concurrency_key: key,
             requires: row.template.requires.clone(),
+            prefers: row.template.prefers.clone(),
         };
         let place = (Ok(row.queue.0), name.0, rank, at, name.1.clone());
         seen.lines.insert(place, Some(hint));
@@ -289,6 +301,7 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
             .iter()
             .map(|(no, row)| (no.0, row.clone()))
             .collect(),
+        throttles: state.throttles.values().cloned().collect(),
         usage: state.usage.iter().map(|(no, row)| (no.0, *row)).collect(),
         ..Observed::default()
     };
@@ -442,8 +455,9 @@ fn see_keys(seen: &mut Observed, view: &dyn View) {
         match key[0] {
             b'U' => {
                 let holder: UniqueHolder = value::decode(&bytes).expect("a holder");
+                let ids = [holder.execution].into_iter().chain(holder.next);
                 seen.unique
-                    .insert(named(&key), holder.execution.to_string());
+                    .insert(named(&key), ids.map(|id| id.to_string()).collect());
             }
             b'X' => {
                 let (id, tenant) = key.split_at(key.len() - 4);

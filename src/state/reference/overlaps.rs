@@ -122,7 +122,7 @@ impl Model {
         }
         let was_offered = row.state == ExecutionState::Ready && !row.parked;
         if let Some(key) = row.template.concurrency_key.filter(|_| was_offered) {
-            self.fill_slot(name.0, &key);
+            self.fill_slot(name.0, &key, 1);
         }
     }
 

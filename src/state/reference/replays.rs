@@ -92,11 +92,8 @@ impl Model {
 
     /// The name of the queue that a replay goes to.
     fn may_run_again(&self, dead: &Execution) -> Result<QueueId, Refusal> {
-        let holder = self.open.values().find(|open| {
-            open.row.tenant == dead.tenant
-                && dead.unique_key.is_some()
-                && open.row.unique_key == dead.unique_key
-        });
+        let key = dead.unique_key.as_ref();
+        let holder = key.and_then(|key| self.holders(dead.tenant.0, key).first().copied());
         if let Some(holder) = holder {
             let holder = holder.row.id.clone();
             return Err(Refusal::UniqueKeyHeld { holder });
@@ -167,7 +164,7 @@ impl Model {
         let is_waiting = row.state != ExecutionState::Ready;
         self.open.get_mut(&name).expect("open").row = row;
         if let Some(key) = key.filter(|_| frees && is_waiting) {
-            self.fill_slot(tenant, &key);
+            self.fill_slot(tenant, &key, 1);
         }
         let verb = match command.due_at {
             Some(_) => "reschedule",

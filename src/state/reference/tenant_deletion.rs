@@ -1,10 +1,12 @@
 //! The end of a tenant, thing by thing.
 
 use super::admin::wrote;
-use super::{Answer, DAYS_90, Model, Named, Record, class_bucket, demand, history_key};
+use super::{Answer, DAYS_90, Limits, Model, Named, Record, class_bucket, demand, history_key};
 use punctual_base::ids::OperationId;
 use punctual_model::brake::BrakeScope;
-use punctual_model::command::admin::{AdminCommand, DeleteTenant, PauseScope, PutTenant, SetPause};
+use punctual_model::command::admin::{
+    AdminCommand, DeleteTenant, PauseScope, PutTenant, PutThrottle, SetPause,
+};
 use punctual_model::command::control::{ControlCommand, ControlRefusal};
 use punctual_model::command::executions::{CancelExecution, CancelMode};
 use punctual_model::command::operations::OperationCommand;
@@ -39,7 +41,11 @@ impl Model {
             Command::Admin(
                 AdminCommand::PutTenant(PutTenant { tenant, .. })
                 | AdminCommand::SetPause(SetPause {
-                    scope: PauseScope::Tenant(tenant),
+                    scope: PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. },
+                    ..
+                })
+                | AdminCommand::PutThrottle(PutThrottle {
+                    scope: PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. },
                     ..
                 }),
             ) => self.tenant(tenant).unwrap_or(0),
@@ -115,6 +121,7 @@ impl Model {
             self.brakes.retain(
                 |scope, _| !matches!(scope, BrakeScope::Key { tenant, .. } if *tenant == name),
             );
+            self.throttles.retain(|scope, _| !matches!(scope, PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. } if *tenant == name));
             self.audit(0, "tenant.removed", name.to_string());
             let mut key = history_key(DAYS_90, class_bucket(DAYS_90, self.now), 0, b'T');
             key.extend(no.to_be_bytes());
@@ -149,7 +156,11 @@ impl Model {
                 expect,
             })
             .expect("it is open");
-        } else if let Some(key) = self.limits.keys().find(|key| key.0 == no).cloned() {
+        } else if let Some(key) = self
+            .limits
+            .iter()
+            .find_map(|(key, row)| (key.0 == no && *row != Limits::default()).then(|| key.clone()))
+        {
             self.limits.remove(&key);
         } else if let Some(key) = history {
             if let Some(Record::Final(done)) = self.history.remove(&key) {

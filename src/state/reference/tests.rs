@@ -207,6 +207,7 @@ const REACHED: &[&str] = &[
     "Superseded",
     "TenantFull",
     "TenantNotFound",
+    "Throttled",
     "TotalTimeout",
     "Unchanged",
     "UniqueKeyHeld",
@@ -313,6 +314,27 @@ fn a_deleted_tenant_leaves_no_row() {
         }
     }
     assert!(removed > 10, "{removed}");
+}
+
+#[test]
+fn limits_do_what_the_model_does() {
+    let mut reached = [false; 3];
+    for seed in 0..40 {
+        let real = Real::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        for index in 1..=40 {
+            let batch = generate::limits::batch(&model, &mut dice);
+            step(&mut model, index, &batch, &real)
+                .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+            reached[0] |= model.limits.values().any(|key| key.reserved > 0);
+            reached[1] |= model.throttles.values().any(|row| row.ramp_tat_ns > 0);
+            reached[2] |= model.holders(1, "u1").len() == 2;
+        }
+    }
+    assert_eq!(
+        reached, [true; 3],
+        "reserved slots, a ramp, one behind a unique key"
+    );
 }
 
 /// Deletes every schedule and cancels every execution.

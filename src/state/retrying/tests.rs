@@ -63,6 +63,7 @@ fn lease(attempt: u32) -> Lease {
         confirm_by_at: None,
         cancel_requested: false,
         progress: Vec::new(),
+        key_slots: None,
     }
 }
 

@@ -87,6 +87,10 @@ impl World {
     }
 
     pub(crate) fn set_pause(&mut self, scope: PauseScope, pause: Option<PauseInfo>) -> Outcome {
-        self.admin(AdminCommand::SetPause(SetPause { scope, pause }))
+        self.admin(AdminCommand::SetPause(SetPause {
+            scope,
+            pause,
+            ramp: None,
+        }))
     }
 }

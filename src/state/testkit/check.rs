@@ -61,7 +61,12 @@ fn keys_are_full_or_empty_of_parked(state: &Resident, executions: &[Execution]) 
     for (name, (taking, parked)) in offered {
         let key = state.keys.get(&name).cloned().unwrap_or_default();
         assert_eq!(key.parked, parked, "parked at {name:?}");
-        if parked > 0 {
+        assert!(
+            key.reserved == 0 || state.key_leased.contains_key(&name),
+            "reserved at {name:?}"
+        );
+        // Where work takes several slots, the leader fills what apply leaves free.
+        if parked > 0 && name.1 != "weighted" {
             let limit = key.max_leased.expect("only a limit parks");
             assert!(
                 taking >= u64::from(limit),

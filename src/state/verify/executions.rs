@@ -201,7 +201,9 @@ impl Check<'_> {
         if let Some(key) = &execution.unique_key {
             let holder: Option<UniqueHolder> =
                 self.read(Family::Keys, &keys::unique(tenant, key))?;
-            if holder.is_none_or(|holder| holder.execution != execution.id) {
+            if holder.is_none_or(|row| {
+                row.execution != execution.id && row.next.as_ref() != Some(&execution.id)
+            }) {
                 self.problem(name, "it does not hold its unique key");
             }
         }

@@ -60,14 +60,16 @@ impl Check<'_> {
             return Ok(());
         };
         let tenant = number(key, 1);
-        let row = keys::execution(TenantNo(tenant), &holder.execution);
-        let row: Option<Execution> = self.read(Family::Live, &row)?;
-        let holds = row
-            .and_then(|row| row.unique_key)
-            .is_some_and(|name| keys::unique(TenantNo(tenant), &name) == key);
-        if !holds {
-            let what = format!("{} holds it and is not open", holder.execution);
-            self.problem(|| row_name(Family::Keys, key), what);
+        for id in std::iter::once(holder.execution).chain(holder.next) {
+            let row = keys::execution(TenantNo(tenant), &id);
+            let row: Option<Execution> = self.read(Family::Live, &row)?;
+            let holds = row
+                .and_then(|row| row.unique_key)
+                .is_some_and(|name| keys::unique(TenantNo(tenant), &name) == key);
+            if !holds {
+                let what = format!("{id} holds it and is not open");
+                self.problem(|| row_name(Family::Keys, key), what);
+            }
         }
         Ok(())
     }

@@ -576,6 +576,17 @@ class CreateToken(TypedDict):
 DayMatch = Literal["and", "or"]
 
 
+class DeadLetterChoice(TypedDict):
+    """Body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`."""
+
+    execution_ids: NotRequired[list[str] | None]
+    """Ids of dead letters, at most 1,000."""
+    filter: NotRequired[OperationFilter | None]
+    """Begins an operation on all that match, at the default pace; `POST /v1/operations` takes another."""
+    reason: NotRequired[str | None]
+    """Why, in words for people; at most 1 KiB."""
+
+
 class DeadLetterGroup(TypedDict):
     """Dead letters of a tenant that failed alike: the same type of error, and the same first line but for numbers, ids
     and quoted text.
@@ -614,34 +625,28 @@ class DeadLetterGroups(TypedDict):
     """The groups, at most 1,000."""
 
 
-# How a cron expression is read.
-Dialect = Literal["unix", "quartz", "eventbridge"]
-
-
-class DiscardDeadLetters(TypedDict):
-    """Body of `dead-letters:discard`."""
-
-    execution_ids: list[str]
-    """Ids of dead letters, at most 1,000."""
-    reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
-
-
-class DiscardResult(TypedDict):
+class DeadLetterResult(TypedDict):
     """What became of one dead letter."""
 
     execution_id: str
     """Id as it was sent."""
+    replayed_as: str | None
+    """Id of its replay; `null` after a discard, a refusal or a dry run."""
     result: ItemStatus
-    """Status (204: it is gone) and, when refused, why."""
+    """Status (201: replayed, 200: it was already, 204: discarded) and, when refused, why."""
 
 
-class DiscardResults(TypedDict):
-    """Answer of `dead-letters:discard`; each id has a result of its own."""
+class DeadLetterResults(TypedDict):
+    """Answer of `dead-letters:replay` and `:discard`."""
 
-    items: list[DiscardResult]
+    items: list[DeadLetterResult]
     """One for each id, in request order."""
+    operation: Operation | None
+    """The operation that a filter has begun."""
 
+
+# How a cron expression is read.
+Dialect = Literal["unix", "quartz", "eventbridge"]
 
 # What happens to a local time that does not exist.
 DstGap = Literal["run_after", "shift", "skip"]
@@ -681,6 +686,8 @@ class Execution(TypedDict):
     """Generation of the schedule's definition that it was created with."""
     incarnation: int | None
     """Tells its schedule from an earlier one of the same name."""
+    key_slots: NotRequired[int | None]
+    """Slots of its concurrency key that a lease takes; left out: one."""
     kind: str
     """Name of the handler that a worker must have."""
     labels: dict[str, str]
@@ -701,6 +708,8 @@ class Execution(TypedDict):
     """What becomes of it if they end differently."""
     payload: NotRequired[Json]
     """Given to the worker; left out in the basic view."""
+    prefers: NotRequired[Preference | None]
+    """Workers that get it first."""
     priority: int
     """0 to 9; 9 goes first."""
     progress: Json
@@ -773,7 +782,8 @@ class ExplainedGate(TypedDict):
     """Why something waits here, in one sentence; `null`: nothing does."""
     gate: str
     """Its name: `due`, `backoff`, `overlap`, `after`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`,
-    `queue_access`, `key_limit`, `queue_limit`, `tenant_limit`, `queue_brake`, `kind_brake`, `key_brake`,
+    `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`, `cluster_throttle`,
+    `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`,
     `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`, `completed`, `quota`. The
     list grows.
     """
@@ -1039,17 +1049,17 @@ class KeyLimits(TypedDict):
     key: NotRequired[str | None]
     """The key; must equal the one in the path."""
     leased: NotRequired[int | None]
-    """Live leases now. Set by the server."""
+    """Slots in use now. Set by the server."""
     max_leased: NotRequired[int | None]
-    """Most live leases; the rest is parked. `null`: no bound."""
+    """Its slots: each lease takes one, or its `key_slots`; the rest waits. `null`: no bound."""
     parked: NotRequired[int | None]
-    """Executions held back now. Set by the server."""
+    """Executions parked at `max_leased` now. Set by the server."""
+    paused: NotRequired[Paused | None]
+    """Who paused it, when and why; `null`: it is not paused. Set by the server."""
     rate: NotRequired[Rate | None]
     """How many leases may be granted in a span of time; the rest waits. `null`: no bound."""
     ready: NotRequired[int | None]
-    """Executions that are due and not held back by the key, among the tenant's 10,000 newest open ones. Set by the
-    server, in reads.
-    """
+    """Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server, in reads."""
 
 
 class KindPause(TypedDict):
@@ -1369,7 +1379,7 @@ class OnCompleted(TypedDict):
 
 
 # What to do when the unique key is held by an open execution.
-OnConflict = Literal["reject", "return_existing", "replace"]
+OnConflict = Literal["reject", "return_existing", "replace", "buffer_one"]
 
 
 class OpenCounts(TypedDict):
@@ -1519,8 +1529,10 @@ PastPolicy = Literal["run", "reject"]
 
 
 class Pause(TypedDict):
-    """Body of `:pause` and `:resume` of a queue, tenant, kind or the cluster."""
+    """Body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster."""
 
+    ramp: NotRequired[Span | None]
+    """From 0s to 1d."""
     reason: NotRequired[str | None]
     """Why, in words for people; at most 1 KiB."""
     until: NotRequired[Instant | None]
@@ -1541,11 +1553,11 @@ class Paused(TypedDict):
 
     by: str
     """Who asked: a name, `anonymous`, or `schedule` when a schedule paused itself."""
-    reason: str | None
+    reason: NotRequired[str | None]
     """Why, in their words."""
     since: Instant
     """When it was paused."""
-    until: Instant | None
+    until: NotRequired[Instant | None]
     """When it ends by itself; `null`: on resume only."""
 
 
@@ -1757,6 +1769,15 @@ class PolicyVersion(TypedDict):
     """The version of its resource."""
 
 
+class Preference(TypedDict):
+    """Keeps an execution for some workers, for a time after each attempt is due. Then any worker may have it."""
+
+    labels: NotRequired[dict[str, str]]
+    """Labels that those workers show, 1 to 32. Default: `{}`."""
+    wait: NotRequired[Span | None]
+    """From 1ms to 1d."""
+
+
 class Preview(TypedDict):
     """Body of `schedules:preview`: a rule whose times are wanted."""
 
@@ -1851,10 +1872,16 @@ class PutTzdata(TypedDict):
 class Queue(TypedDict):
     """A named line of work, served by workers of every tenant."""
 
+    ageing: NotRequired[Span | None]
+    """From 1s to 30d."""
     allowed_tenants: NotRequired[list[str] | None]
     """Tenants that may use it; `null`: all."""
+    defaults: NotRequired[QueueDefaults | None]
+    """Settings for work that names none of its own."""
     max_leased: NotRequired[int | None]
     """Most live leases; the rest waits. `null`: no bound."""
+    max_leased_per_key: NotRequired[int | None]
+    """`max_leased` for each concurrency key that has none of its own. `null`: no bound."""
     max_pending: NotRequired[int | None]
     """Most executions that are waiting or ready; for one more, submitting is refused and an occurrence is skipped.
     `null`: no bound.
@@ -1873,6 +1900,19 @@ class Queue(TypedDict):
     """What the server knows of it; ignored in a request."""
     weights: NotRequired[dict[str, int] | None]
     """Weights of tenants in this queue, 1 to 10,000; others have their own."""
+
+
+class QueueDefaults(TypedDict):
+    """What a submission, or a schedule when it is written, gets for a field that it leaves out. What exists does not
+    change.
+    """
+
+    priority: NotRequired[int | None]
+    """0 to 9; 9 goes first."""
+    retry: NotRequired[RetryPolicy | None]
+    """Taken as a whole, by work without any `retry`."""
+    timeouts: NotRequired[Timeouts | None]
+    """Taken as a whole, by work without any `timeouts`."""
 
 
 # What comes first inside a queue.
@@ -2304,6 +2344,8 @@ class Schedule(TypedDict):
     """Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic view."""
     incarnation: NotRequired[int | None]
     """Tells it from an earlier schedule of the same name. Set by the server."""
+    key_slots: NotRequired[int | None]
+    """Slots of its concurrency key that a lease takes; left out: one."""
     kind: NotRequired[str | None]
     """Name of the handler that a worker must have; default: the schedule's id."""
     labels: NotRequired[dict[str, str] | None]
@@ -2322,6 +2364,8 @@ class Schedule(TypedDict):
     """Final failures in a row after which it pauses itself; `null`: never."""
     payload: NotRequired[Json]
     """Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls."""
+    prefers: NotRequired[Preference | None]
+    """Workers that get its executions first."""
     priority: NotRequired[int | None]
     """Priority of its executions, 0 to 9; 9 goes first."""
     queue: NotRequired[str | None]
@@ -2408,6 +2452,8 @@ class SchedulePatch(TypedDict):
     """Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic view."""
     incarnation: NotRequired[int | None]
     """Tells it from an earlier schedule of the same name. Set by the server."""
+    key_slots: NotRequired[int | None]
+    """Slots of its concurrency key that a lease takes; left out: one."""
     kind: NotRequired[str | None]
     """Name of the handler that a worker must have; default: the schedule's id."""
     labels: NotRequired[dict[str, str] | None]
@@ -2426,6 +2472,8 @@ class SchedulePatch(TypedDict):
     """Final failures in a row after which it pauses itself; `null`: never."""
     payload: NotRequired[Json]
     """Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls."""
+    prefers: NotRequired[Preference | None]
+    """Workers that get its executions first."""
     priority: NotRequired[int | None]
     """Priority of its executions, 0 to 9; 9 goes first."""
     queue: NotRequired[str | None]
@@ -2553,6 +2601,8 @@ class SubmitExecution(TypedDict):
     """Chosen id, unique in the tenant; left out: minted."""
     http: NotRequired[HttpCall | None]
     """Instead of `kind` and `payload`: an HTTP call, which a node makes."""
+    key_slots: NotRequired[int | None]
+    """Slots of its concurrency key that a lease takes; left out: one."""
     kind: NotRequired[str | None]
     """Name of the handler that a worker must have; 1 to 128 characters."""
     labels: NotRequired[dict[str, str] | None]
@@ -2565,6 +2615,8 @@ class SubmitExecution(TypedDict):
     """What to do with a `due_at` in the past."""
     payload: NotRequired[Json]
     """Given to the worker; at most 256 KiB."""
+    prefers: NotRequired[Preference | None]
+    """Workers that get it first."""
     priority: NotRequired[int | None]
     """0 to 9; 9 goes first."""
     queue: NotRequired[str | None]
@@ -2683,6 +2735,30 @@ class TestedPlans(TypedDict):
 
     plans: list[TestedPlan]
     """Newest first."""
+
+
+class Throttle(TypedDict):
+    """Limits that hold beside all others, for a time or until they are lifted. `{}` lifts them, and ends a ramp."""
+
+    max_leased: NotRequired[int | None]
+    """Most live leases (of a key: slots); not for a kind. `null`: no bound."""
+    rate: NotRequired[Rate | None]
+    """How many leases may be granted in a span of time. `null`: no bound."""
+    status: NotRequired[ThrottleStatus | None]
+    """What the server knows of it; ignored in a request."""
+    until: NotRequired[Instant | None]
+    """When both end by themselves; `null`: never."""
+
+
+class ThrottleStatus(TypedDict):
+    """What the server knows of a throttle."""
+
+    name: str
+    """Which one; of a key `tenant/key`."""
+    ramp_ends_at: Instant | None
+    """When the ramp after a pause is over; `null`: there is none."""
+    scope: str
+    """What it holds: `cluster`, `tenant`, `queue`, `kind` or `key`."""
 
 
 class Timeouts(TypedDict):
@@ -2940,6 +3016,13 @@ class GenerationPage(TypedDict):
     next_cursor: str | None
 
 
+class KeyLimitsPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[KeyLimits]
+    next_cursor: str | None
+
+
 class KindPausePage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
@@ -3007,6 +3090,13 @@ class TenantPage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
     items: list[Tenant]
+    next_cursor: str | None
+
+
+class ThrottlePage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[Throttle]
     next_cursor: str | None
 
 
@@ -3117,6 +3207,32 @@ class Calls:
     def remove_member(self, node: str, *, dry_run: bool | None = None) -> None:
         """Removes a node, dead or alive; its id is never used again."""
         return self.call("POST", f"/v1/cluster/members/{_part(node)}:remove", query={"dry_run": dry_run})
+
+    def get_cluster_throttle(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return self.call("GET", "/v1/cluster/throttle", query={"consistency": consistency, "min_index": min_index})
+
+    def put_cluster_throttle(
+        self,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return self.call(
+            "PUT",
+            "/v1/cluster/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
 
     def accept_clock(self, *, dry_run: bool | None = None) -> LeaderClock:
         """Vouches for the leader's wall clock as it is now; answers when time follows it."""
@@ -3297,6 +3413,38 @@ class Calls:
         return self.call(
             "PUT",
             f"/v1/kinds/{_part(kind)}/brake",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def get_kind_throttle(
+        self,
+        kind: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return self.call(
+            "GET",
+            f"/v1/kinds/{_part(kind)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_kind_throttle(
+        self,
+        kind: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return self.call(
+            "PUT",
+            f"/v1/kinds/{_part(kind)}/throttle",
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
@@ -3719,6 +3867,38 @@ class Calls:
             query={"consistency": consistency, "min_index": min_index},
         )
 
+    def get_queue_throttle(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_queue_throttle(
+        self,
+        queue: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def explain_queue(self, queue: str) -> Explanation:
         """What the ready work of a queue waits for, by what it needs."""
         return self.call("GET", f"/v1/queues/{_part(queue)}:explain")
@@ -4039,16 +4219,34 @@ class Calls:
     def discard_dead_letters(
         self,
         tenant: str,
-        body: DiscardDeadLetters,
+        body: DeadLetterChoice,
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
         idempotency_key: str | None = None,
-    ) -> DiscardResults:
-        """Deletes up to 1,000 dead letters, each on its own."""
+    ) -> DeadLetterResults:
+        """Deletes dead letters: up to 1,000 by id, or all that match."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/dead-letters:discard",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def replay_dead_letters(
+        self,
+        tenant: str,
+        body: DeadLetterChoice,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> DeadLetterResults:
+        """Runs dead letters again: up to 1,000 by id, or all that match."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/dead-letters:replay",
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
@@ -4254,6 +4452,22 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    def list_keys(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> KeyLimitsPage:
+        """Lists the keys that have limits or are paused, by name."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/keys",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
     def get_key(
         self,
         tenant: str,
@@ -4317,6 +4531,78 @@ class Calls:
         return self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def get_key_throttle(
+        self,
+        tenant: str,
+        key: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_key_throttle(
+        self,
+        tenant: str,
+        key: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def pause_key(
+        self,
+        tenant: str,
+        key: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> KeyLimits:
+        """Grants nothing of it, in any queue, until resumed."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def resume_key(
+        self,
+        tenant: str,
+        key: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> KeyLimits:
+        """Grants it again."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:resume",
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
@@ -4629,6 +4915,38 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    def get_tenant_throttle(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_tenant_throttle(
+        self,
+        tenant: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def tenant_usage(
         self,
         tenant: str,
@@ -4677,6 +4995,21 @@ class Calls:
             body,
             query={"dry_run": dry_run, "reason": reason},
             headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def list_throttles(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ThrottlePage:
+        """Lists the throttles and ramps that have not ended."""
+        return self.call(
+            "GET",
+            "/v1/throttles",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
         )
 
     def list_tokens(

@@ -132,6 +132,8 @@ fn template(key: Option<&str>) -> JobTemplate {
         },
         timeouts: Timeouts::default(),
         notify: None,
+        key_slots: None,
+        prefers: None,
     }
 }
 

@@ -1,19 +1,17 @@
-//! Calls that let an execution run again or at another time, and that discard dead letters.
+//! Calls that let an execution run again or at another time.
 
 use std::sync::Arc;
 
 use super::{made_reply, shown_after};
 use crate::Api;
-use crate::actions::{Done, unexpected};
+use crate::actions::unexpected;
 use crate::call::Call;
-use crate::convert::execution_name;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
-use crate::reads::tenant_no;
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::time::Timestamp;
-use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::command::outcome::Outcome;
 use punctual_wire as wire;
 use punctual_wire::limits;
 
@@ -77,15 +75,6 @@ pub(super) fn routes() -> Vec<Route> {
         .takes::<wire::Reschedule>()
         .gives::<wire::Execution>(200, "The execution; `X-Outcome` says whether it changed.")
         .refuses(MOVE),
-        act(
-            "/v1/tenants/{tenant}/dead-letters:discard",
-            "discardDeadLetters",
-            handler!(discard),
-            "Deletes up to 1,000 dead letters, each on its own.",
-        )
-        .takes::<wire::DiscardDeadLetters>()
-        .gives::<wire::DiscardResults>(200, "An answer for each id, in order.")
-        .refuses(&[Code::TenantNotFound]),
     ]
 }
 
@@ -149,52 +138,4 @@ async fn move_to(
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))
-}
-
-async fn discard(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::DiscardDeadLetters = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
-    let place = root.key("execution_ids");
-    issues.length(&place, body.execution_ids.len(), &limits::BATCH_ITEMS);
-    let names = body.execution_ids.iter().enumerate();
-    let ids: Option<Vec<_>> = names
-        .map(|(i, text)| execution_name(&mut issues, &place.index(i), text))
-        .collect();
-    let ids = issues.finish_with(ids)?;
-    let purpose = api.purpose(&call, body.reason)?;
-    let tenant = call.tenant()?;
-    tenant_no(&api.replica.resident(), &tenant)?;
-    api.check_batch(&purpose, tenant.as_str(), ids.len())?;
-    let results = api
-        .discard_executions(&call, &tenant, ids, &purpose)
-        .await?;
-    let index = results.iter().flatten().map(|done| done.index).max();
-    let items = body.execution_ids.into_iter().zip(results);
-    let items = items.map(|(execution_id, result)| wire::DiscardResult {
-        execution_id,
-        result: status_of(result),
-    });
-    let items = items.collect();
-    let reply = Reply::json(200, &wire::DiscardResults { items })?;
-    Ok(match index {
-        Some(index) => reply.at_index(index),
-        None => reply,
-    })
-}
-
-fn status_of(result: Result<Done, Refusal>) -> wire::ItemStatus {
-    match result {
-        Ok(_) => wire::ItemStatus {
-            status: 204,
-            problem: None,
-        },
-        Err(refusal) => {
-            let error = Error::from(refusal);
-            wire::ItemStatus {
-                status: error.code.status(),
-                problem: Some(error.to_wire("")),
-            }
-        }
-    }
 }

@@ -15,7 +15,7 @@ use punctual_model::command::leases::{
 };
 use punctual_model::execution::{Execution, ExecutionState};
 use punctual_model::notice::{NoticeEvent, Notify};
-use punctual_model::policy::{RetryPolicy, Timeouts};
+use punctual_model::policy::{Preference, RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
 
 pub(super) fn chosen_id(dice: &mut Dice) -> ExecutionId {
@@ -44,11 +44,20 @@ fn retry(dice: &mut Dice) -> RetryPolicy {
 
 pub(super) fn template(dice: &mut Dice) -> JobTemplate {
     let after = |dice: &mut Dice| Millis(*dice.pick(&[500, 9_000, 70_000, 8_000_000]));
+    let concurrency_key = dice.maybe(key);
+    let is_weighted = concurrency_key.as_deref() == Some("weighted");
     JobTemplate {
         kind: kind(dice),
         payload: vec![b'1'; *dice.pick(&[0, 10, 10, 1_024, 1_025])],
         priority: u8::try_from(dice.below(10)).expect("fits"),
-        concurrency_key: dice.maybe(key),
+        concurrency_key,
+        key_slots: dice.maybe(|dice| 2 + dice.small(2)).filter(|_| is_weighted),
+        prefers: dice.once_in(9).then(|| {
+            Box::new(Preference {
+                labels: [("zone".to_owned(), "a".to_owned())].into(),
+                wait: after(dice),
+            })
+        }),
         labels: [("team".to_owned(), "a".to_owned())].into(),
         requires: std::collections::BTreeMap::new(),
         retry: retry(dice),
@@ -200,11 +209,7 @@ fn submit(model: &Model, dice: &mut Dice) -> ExecutionCommand {
         },
         unique: dice.once_in(4).then(|| UniqueKey {
             key: dice.word(&["u1", "u2"]).to_owned(),
-            on_conflict: *dice.pick(&[
-                OnConflict::Reject,
-                OnConflict::ReturnExisting,
-                OnConflict::Replace,
-            ]),
+            on_conflict: *dice.pick(OnConflict::ALL),
         }),
         traceparent: dice.once_in(4).then(|| "00-trace".to_owned()),
         fingerprint: dice.below(2) as u64,

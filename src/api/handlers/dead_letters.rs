@@ -1,0 +1,161 @@
+//! Calls that replay or discard many dead letters: by id at once, by filter as an operation.
+
+use std::sync::Arc;
+
+use super::operations;
+use crate::Api;
+use crate::actions::Done;
+use crate::call::Call;
+use crate::convert::execution_name;
+use crate::issues::{At, Issues};
+use crate::problem::{Code, Error};
+use crate::reads::tenant_no;
+use crate::reply::Reply;
+use crate::routes::{Route, handler};
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_wire::{self as wire, OperationAction, limits};
+
+pub(super) fn routes() -> Vec<Route> {
+    let act = |pattern, id, handler, summary| {
+        Route::new("POST", pattern, id, handler)
+            .says("executions", summary)
+            .writes()
+            .takes::<wire::DeadLetterChoice>()
+            .gives::<wire::DeadLetterResults>(200, "An answer for each id, or the operation.")
+            .refuses(&[
+                Code::TenantNotFound,
+                Code::QueueNotAllowed,
+                Code::QuotaExceeded,
+            ])
+    };
+    vec![
+        act(
+            "/v1/tenants/{tenant}/dead-letters:replay",
+            "replayDeadLetters",
+            handler!(replay),
+            "Runs dead letters again: up to 1,000 by id, or all that match.",
+        )
+        .adds_work(),
+        act(
+            "/v1/tenants/{tenant}/dead-letters:discard",
+            "discardDeadLetters",
+            handler!(discard),
+            "Deletes dead letters: up to 1,000 by id, or all that match.",
+        ),
+    ]
+}
+
+async fn replay(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    act(&api, &call, OperationAction::Replay).await
+}
+
+async fn discard(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    act(&api, &call, OperationAction::Discard).await
+}
+
+async fn act(api: &Arc<Api>, call: &Call, action: OperationAction) -> Result<Reply, Error> {
+    let body: wire::DeadLetterChoice = call.body()?;
+    let (mut issues, root) = (Issues::default(), At::Root);
+    let place = root.key("execution_ids");
+    let names = match (body.execution_ids, body.filter) {
+        (None, Some(filter)) => return by_filter(api, call, action, filter, body.reason).await,
+        (Some(names), None) => {
+            issues.length(&place, names.len(), &limits::BATCH_ITEMS);
+            names
+        }
+        (given, _) => {
+            let code = given.map_or("required", |_| "contradiction");
+            issues.add(&place, code, "give either execution_ids or filter");
+            Vec::new()
+        }
+    };
+    let ids = names.iter().enumerate();
+    let ids: Option<Vec<_>> = ids
+        .map(|(i, text)| execution_name(&mut issues, &place.index(i), text))
+        .collect();
+    let ids = issues.finish_with(ids)?;
+    let purpose = api.purpose(call, body.reason)?;
+    let tenant = call.tenant()?;
+    tenant_no(&api.replica.resident(), &tenant)?;
+    api.check_batch(&purpose, tenant.as_str(), ids.len())?;
+    let results = api
+        .deal_with_dead_letters(call, &tenant, (action, ids), &purpose)
+        .await?;
+    let index = results.iter().flatten().map(|done| done.index).max();
+    let items = names
+        .into_iter()
+        .zip(results)
+        .map(|(id, result)| result_of(call, id, result))
+        .collect();
+    let reply = Reply::json(
+        200,
+        &wire::DeadLetterResults {
+            items,
+            operation: None,
+        },
+    )?;
+    Ok(match index {
+        Some(index) => reply.at_index(index),
+        None => reply,
+    })
+}
+
+fn result_of(
+    call: &Call,
+    execution_id: String,
+    result: Result<Done, Refusal>,
+) -> wire::DeadLetterResult {
+    let (status, replay, problem) = match result.map(|done| done.outcome).map_err(Error::from) {
+        Ok(Outcome::Submitted {
+            written, execution, ..
+        }) => (
+            if written == Written::Created {
+                201
+            } else {
+                200
+            },
+            Some(execution.to_string()),
+            None,
+        ),
+        Ok(_) => (204, None, None),
+        Err(error) => (error.code.status(), None, Some(error.to_wire(""))),
+    };
+    wire::DeadLetterResult {
+        execution_id,
+        replayed_as: replay.filter(|_| call.rehearsal.is_none()),
+        result: wire::ItemStatus { status, problem },
+    }
+}
+
+async fn by_filter(
+    api: &Arc<Api>,
+    call: &Call,
+    action: OperationAction,
+    filter: wire::OperationFilter,
+    reason: Option<String>,
+) -> Result<Reply, Error> {
+    let wanted = wire::CreateOperation {
+        action,
+        tenant: Some(call.tenant()?.to_string()),
+        filter,
+        reason,
+        rate: None,
+        ramp: None,
+        canary: None,
+        max_failed: None,
+        mode: None,
+        set: None,
+    };
+    let (done, found) = operations::begin(api, call, wanted).await?;
+    let mut operation = api.read_operation(call, operations::wrote(&done)?.1)?;
+    if call.rehearsal.is_some() {
+        operation.sample = found.sample;
+    }
+    let answer = wire::DeadLetterResults {
+        items: Vec::new(),
+        operation: Some(operation),
+    };
+    Ok(Reply::json(200, &answer)?
+        .at_index(done.index)
+        .replayed(done.is_replayed))
+}

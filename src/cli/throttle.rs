@@ -1,0 +1,116 @@
+//! `punctual throttle …`
+
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+
+use super::body::Body;
+use super::exit::Code;
+use super::failure::Failure;
+use super::key::{RateArgs, shown_rate};
+use super::occurrence::shown;
+use super::output::Output;
+use super::paging::{self, PageArgs};
+use punctual_client::{Client, ThrottleOf};
+use punctual_wire::{Instant, Throttle};
+
+const HEADINGS: [&str; 6] = ["OF", "NAME", "MAX LEASED", "RATE", "UNTIL", "RAMP ENDS"];
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Set one; other limits hold beside it, and stay when it ends.
+    #[command(group = ArgGroup::new("limit").args(["max_leased", "rate"]).required(true).multiple(true))]
+    Put {
+        #[command(flatten)]
+        which: Which,
+        /// Most live leases.
+        #[arg(long, value_name = "N")]
+        max_leased: Option<u64>,
+        #[command(flatten)]
+        rate: RateArgs,
+        /// End by itself at this instant.
+        #[arg(long, value_name = "TIME")]
+        until: Option<Instant>,
+    },
+    /// Show one.
+    Get(Which),
+    /// End one now, and the ramp after a pause too.
+    Lift(Which),
+    /// Show all that have not ended.
+    List(PageArgs),
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Scope {
+    Cluster,
+    Tenant,
+    Queue,
+    Kind,
+    Key,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Which {
+    /// What it holds.
+    #[arg(value_enum)]
+    scope: Scope,
+    /// The tenant, queue, kind or concurrency key.
+    name: Option<String>,
+}
+
+impl Which {
+    fn of(&self) -> Result<ThrottleOf<'_>, Failure> {
+        match (self.scope, self.name.as_deref()) {
+            (Scope::Cluster, None) => Ok(ThrottleOf::Cluster),
+            (Scope::Tenant, Some(name)) => Ok(ThrottleOf::Tenant(name)),
+            (Scope::Queue, Some(name)) => Ok(ThrottleOf::Queue(name)),
+            (Scope::Kind, Some(name)) => Ok(ThrottleOf::Kind(name)),
+            (Scope::Key, Some(name)) => Ok(ThrottleOf::Key(name)),
+            _ => Err(Failure::usage(
+                "a tenant, queue, kind or key needs its name; the cluster takes none",
+            )),
+        }
+    }
+}
+
+pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let answer = match verb {
+        Verb::Put {
+            which,
+            max_leased,
+            rate,
+            until,
+        } => {
+            let mut body = Body::default();
+            body.set("max_leased", max_leased);
+            rate.lay_over(&mut body);
+            body.set("until", until.map(|until| until.to_string()));
+            client.put_throttle(which.of()?, &body).await?
+        }
+        Verb::Get(which) => client.get_throttle(which.of()?).await?,
+        Verb::Lift(which) => client.put_throttle(which.of()?, &Body::default()).await?,
+        Verb::List(page) => {
+            let fetch = |size, cursor: Option<String>| async move {
+                client.list_throttles(Some(size), cursor.as_deref()).await
+            };
+            paging::list(&page, output, &HEADINGS, fetch, row).await?;
+            return Ok(Code::Ok);
+        }
+    };
+    output.answer(&answer, |throttle| {
+        output.table(&HEADINGS, &[row(throttle)])
+    });
+    Ok(Code::Ok)
+}
+
+fn row(throttle: &Throttle) -> Vec<String> {
+    let status = throttle.status.clone().unwrap_or_default();
+    vec![
+        status.scope,
+        status.name,
+        throttle
+            .max_leased
+            .map_or_else(|| "no bound".into(), |n| n.to_string()),
+        shown_rate(throttle.rate.as_ref()),
+        shown(throttle.until),
+        shown(status.ramp_ends_at),
+    ]
+}

@@ -1,0 +1,147 @@
+//! Holds inside a line, by a kind or a key, and what ends each.
+//!
+//! Callers: `leader::admission`; the office tells of every answered pick. Invariant: a hold ends at its time, with a lease of its
+//! key, with the answer to a pick that it counted, or at a review. Ending one too early costs another look.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::admission::gates::subject_of;
+use crate::admission::{Admission, Wake};
+use crate::lines::HeldBy;
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
+use punctual_base::time::Timestamp;
+use punctual_base::width;
+use punctual_model::command::outcome::{LineValue, ReadyItem};
+use punctual_state::gates::{self, Gate, Subject};
+use punctual_state::resident::Resident;
+
+/// A kind, or a key with its tenant.
+type Counted = (Option<TenantNo>, HeldBy);
+
+#[derive(Debug, Default)]
+struct Picks {
+    items: BTreeSet<(TenantNo, ExecutionId)>,
+    /// Lines that wait for the answer to one of them.
+    lines: BTreeSet<(QueueNo, TenantNo)>,
+}
+
+/// Grants under way by kind and key, where apply would leave a refused one in its line. Without this, every waiting worker would be
+/// picked a whole batch for each free slot.
+#[derive(Debug, Default)]
+pub(super) struct UnderWay(BTreeMap<Counted, Picks>);
+
+fn counted(tenant: TenantNo, item: &LineValue) -> impl Iterator<Item = Counted> + use<> {
+    let key = item
+        .concurrency_key
+        .clone()
+        .map(|key| (Some(tenant), HeldBy::Key(key)));
+    key.into_iter()
+        .chain([(None, HeldBy::Kind(item.kind.clone()))])
+}
+
+impl UnderWay {
+    pub(super) fn add(&mut self, resident: &Resident, item: &ReadyItem) {
+        let queue = item
+            .hint
+            .concurrency_key
+            .as_ref()
+            .and_then(|_| resident.queues.get(&item.queue));
+        let is_not_parked = queue
+            .is_some_and(|row| row.spec.max_leased_per_key.is_some() || row.spec.ageing.is_some());
+        if is_not_parked || !resident.throttles.is_empty() {
+            for name in counted(item.tenant, &item.hint) {
+                self.0
+                    .entry(name)
+                    .or_default()
+                    .items
+                    .insert((item.tenant, item.execution.clone()));
+            }
+        }
+    }
+
+    /// What holds an item back because of them.
+    pub(super) fn held_by(
+        &mut self,
+        resident: &Resident,
+        now: Timestamp,
+        (queue, tenant): (QueueNo, TenantNo),
+        item: &LineValue,
+    ) -> Option<(HeldBy, Option<Timestamp>)> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let subject = Subject {
+            queue: Some(queue),
+            ..subject_of(tenant, item)
+        };
+        counted(tenant, item).find_map(|name| {
+            let picks = self.0.get_mut(&name)?;
+            let asked = match name.1 {
+                HeldBy::Kind(_) => &[Gate::KindThrottle],
+                HeldBy::Key(_) => Gate::OF_SLOTS,
+            };
+            gates::first(
+                asked,
+                resident,
+                now,
+                subject,
+                width::to_u64(picks.items.len()),
+            )?;
+            picks.lines.insert((queue, tenant));
+            Some((name.1, None))
+        })
+    }
+}
+
+impl Admission {
+    /// A pick was granted or refused. Answers the queues that may serve again.
+    pub fn landed(&mut self, item: &ReadyItem) -> BTreeSet<QueueNo> {
+        let mut queues = std::mem::take(&mut self.behind_cluster);
+        if self.under_way.0.is_empty() {
+            return queues;
+        }
+        for name in counted(item.tenant, &item.hint) {
+            let mut picks = self.under_way.0.remove(&name).unwrap_or_default();
+            picks.items.remove(&(item.tenant, item.execution.clone()));
+            for line in std::mem::take(&mut picks.lines) {
+                self.end_hold(line, name.1.clone());
+                queues.insert(line.0);
+            }
+            if !picks.items.is_empty() {
+                self.under_way.0.insert(name, picks);
+            }
+        }
+        queues
+    }
+
+    /// Remembers what ends a hold in a line: a time, or the end of a lease that has the same key.
+    pub(super) fn note_hold(
+        &mut self,
+        (queue, tenant): (QueueNo, TenantNo),
+        by: HeldBy,
+        until: Option<Timestamp>,
+    ) {
+        if let Some(at) = until {
+            self.wakes
+                .insert((at, Wake::Held(queue, tenant, by.clone())));
+        }
+        if let HeldBy::Key(key) = by {
+            self.key_holds
+                .entry((tenant, key))
+                .or_default()
+                .insert(queue);
+        }
+    }
+
+    pub(super) fn end_hold(&mut self, (queue, tenant): (QueueNo, TenantNo), by: HeldBy) {
+        self.with(queue, tenant, |sharer| sharer.line.release(&by));
+        if let HeldBy::Key(key) = by
+            && let Some((name, mut queues)) = self.key_holds.remove_entry(&(tenant, key))
+        {
+            queues.remove(&queue);
+            if !queues.is_empty() {
+                self.key_holds.insert(name, queues);
+            }
+        }
+    }
+}

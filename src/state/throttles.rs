@@ -1,0 +1,126 @@
+//! Throttles and ramps: set by people, spent by grants, ended by log time.
+//!
+//! Callers: [`crate::apply`]; `admin::pauses` sets ramps, `limits` tells every grant, `gates` asks [`slowed`].
+//! Invariant: a row that is over counts as absent. It goes with the next grant under it, or the next change of any throttle.
+
+use crate::admin::{owner_of, review, written};
+use crate::apply::{Apply, Verdict};
+use crate::context::Context;
+use crate::gates::{Gate, Subject};
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use crate::{limits, quotas};
+use punctual_base::ids::{Revision, TenantNo};
+use punctual_base::limits::THROTTLES;
+use punctual_base::time::Timestamp;
+use punctual_base::width;
+use punctual_model::command::admin::{PauseScope, PutThrottle};
+use punctual_model::command::outcome::{Quota, Refusal, Written};
+use punctual_model::execution::Execution;
+use punctual_model::throttle::Throttle;
+
+/// A changed rate starts with its whole burst.
+impl Apply for PutThrottle {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let owner = match owner_of(context, &self.scope) {
+            Ok(owner) => owner,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let mut row = in_force(context, &self.scope);
+        let ramp = self.spec.and(row.ramp);
+        if (row.spec, row.ramp) == (self.spec, ramp) {
+            return Ok(Ok(written(Written::Unchanged, Revision::default())));
+        }
+        if row.spec.and_then(|spec| spec.rate) != self.spec.and_then(|spec| spec.rate) {
+            row.rate_tat_ns = 0;
+        }
+        (row.spec, row.ramp) = (self.spec, ramp);
+        if let Err(refusal) = replace(context, row) {
+            return Ok(Err(refusal));
+        }
+        let (noun, name) = self.scope.words();
+        context.audit(owner, &format!("{noun}.throttle"), name)?;
+        review(context);
+        Ok(Ok(written(Written::Updated, context.revision())))
+    }
+}
+
+/// The row of `scope`, without what has ended.
+pub(super) fn in_force(context: &Context<'_>, scope: &PauseScope) -> Throttle {
+    let row = context.state.throttles.get(scope).cloned();
+    let row = row.unwrap_or_else(|| Throttle::new(scope.clone()));
+    Throttle {
+        spec: row.spec_at(context.now),
+        ramp: row.ramp_at(context.now),
+        ..row
+    }
+}
+
+/// Writes what a person has changed.
+///
+/// # Errors
+/// [`Refusal::QuotaExceeded`]; nothing has changed then.
+pub(super) fn replace(context: &mut Context<'_>, row: Throttle) -> Result<(), Refusal> {
+    let all = &context.state.throttles;
+    let leaving = all
+        .values()
+        .filter(|other| other.scope == row.scope || other.is_over(context.now));
+    let leaving: Vec<_> = leaving.map(|other| other.scope.clone()).collect();
+    quotas::within(
+        Quota::Throttles,
+        THROTTLES.max,
+        width::to_u64(all.len() - leaving.len()),
+    )?;
+    for scope in &leaving {
+        context.remove_throttle(scope);
+    }
+    context.put_throttle(row);
+    Ok(())
+}
+
+/// Until when rate or ramp hold back a grant that goes behind `under_way` others.
+pub(super) fn slowed(row: &Throttle, under_way: u64, now: Timestamp) -> Option<Timestamp> {
+    let by_rate = row.spec_at(now).and_then(|spec| {
+        let at = limits::take_behind(&spec.rate?, row.rate_tat_ns, under_way, now).err()?;
+        Some(at.min(spec.until.unwrap_or(at)))
+    });
+    let by_ramp = row.ramp.and_then(|ramp| {
+        let at = limits::take_behind(&ramp.rate(now)?, row.ramp_tat_ns, under_way, now).err()?;
+        Some(at.min(ramp.until))
+    });
+    by_rate.max(by_ramp)
+}
+
+/// Counts a grant, which the gates have let through.
+pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
+    let now = context.now;
+    for gate in Gate::THROTTLES {
+        let Some(before) = gate.throttle(context.state, Subject::of(execution)) else {
+            continue;
+        };
+        let mut row = before.clone();
+        for (rate, tat_ns) in [
+            (
+                before.spec_at(now).and_then(|spec| spec.rate),
+                &mut row.rate_tat_ns,
+            ),
+            (
+                before.ramp.and_then(|ramp| ramp.rate(now)),
+                &mut row.ramp_tat_ns,
+            ),
+        ] {
+            if let Some(Ok(next)) = rate.map(|rate| limits::take(&rate, *tat_ns, now)) {
+                *tat_ns = next;
+            }
+        }
+        if row != *before || row.is_over(now) {
+            context.put_throttle(row);
+        }
+    }
+}
