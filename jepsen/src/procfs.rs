@@ -20,15 +20,11 @@ pub fn usage(pid: u32) -> Usage {
     }
 }
 
+/// From the clock of the process: `/proc` counts in steps of 10 ms.
 fn cpu_ms(pid: u32) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may hold blanks: the numbered fields follow the last one.
-    let rest = stat.rsplit_once(')')?.1;
-    let mut fields = rest.split_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    // Linux reports in hundredths of a second on every platform we build for.
-    Some((user + system) * 10)
+    let pid = nix::unistd::Pid::from_raw(pid.try_into().ok()?);
+    let used = nix::time::clock_getcpuclockid(pid).ok()?.now().ok()?;
+    std::time::Duration::from(used).as_millis().try_into().ok()
 }
 
 fn rss_bytes(pid: u32) -> Option<u64> {

@@ -234,3 +234,31 @@ async fn importing_a_crontab_twice_changes_nothing() {
     );
     assert!(second.iter().all(|o| o == "unchanged"), "{second:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bench_completes_its_own_work_and_leaves_no_queue() {
+    let cluster = Cluster::start(1, "").await.expect("a node");
+    let api = cluster.api().expect("a client");
+    let other = json!({"kind": "bench", "execution_id": "other"});
+    assert!(api.post(EXECUTIONS, &other).await.expect("an answer").ok());
+    let words = [
+        "--server",
+        &cluster.url(0),
+        "-o",
+        "json",
+        "bench",
+        "--count",
+        "250",
+    ];
+    let (code, out, err) = Cluster::run(&words).expect("it runs");
+    assert_eq!(code, 0, "{err}");
+    let summary: Value = serde_json::from_str(&out).expect("JSON");
+    assert!(
+        (0..4).all(|step| summary["steps"][step]["executions"] == 250),
+        "{summary}"
+    );
+    let queues = api.get("/v1/queues").await.expect("queues").body;
+    assert!(!queues.to_string().contains("bench-"), "{queues}");
+    let other = api.get(&format!("{EXECUTIONS}/other")).await;
+    assert_eq!(other.expect("an answer").body["state"], "ready");
+}

@@ -44,10 +44,18 @@ pub const HEADERS: &[&str] = &[
     "if-match",
     "if-none-match",
     "last-event-id",
+    "prefer",
     "traceparent",
 ];
 
 impl Request {
+    /// Whether it has `Prefer: return=minimal`. Other preferences are ignored, as RFC 7240 asks.
+    pub(crate) fn prefers_minimal(&self) -> bool {
+        let lists = self.headers.iter().filter(|(name, _)| name == "prefer");
+        let mut wishes = lists.flat_map(|(_, list)| list.split([',', ';']));
+        wishes.any(|wish| wish.trim().eq_ignore_ascii_case("return=minimal"))
+    }
+
     /// The value of a header that occurs once.
     ///
     /// # Errors

@@ -72,7 +72,9 @@ impl Reply {
     /// # Errors
     /// `internal`, when it does not serialise (no type of `wire` does that).
     pub fn json<T: Serialize>(status: u16, value: &T) -> Result<Self, Error> {
-        let body = serde_json::to_vec(value).map_err(|error| unwritable(&error))?;
+        // Room for an execution or a lease, which most answers are.
+        let mut body = Vec::with_capacity(1_024);
+        serde_json::to_writer(&mut body, value).map_err(|error| unwritable(&error))?;
         Ok(Self::raw(status, JSON, body))
     }
 

@@ -14,20 +14,20 @@ mod framing;
 mod reading;
 mod streams;
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
-use axum::extract::{Extension, Request, State};
+use axum::extract::Request;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::Response;
 use hyper::StatusCode;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
-use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -272,7 +272,14 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let io = TokioIo::new(Timed::new(stream, Arc::clone(opened), shared.config));
-    let service = TowerToHyperService::new(front(Arc::clone(shared), Arc::clone(opened)));
+    // Calls are told apart by the table of `routes`. A router of axum in front of it would box and clone for each of them.
+    let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
+        respond(
+            Arc::clone(shared),
+            Arc::clone(opened),
+            request.map(Body::new),
+        )
+    });
     let mut builder = hyper::server::conn::http1::Builder::new();
     // The deadline is that of `Timed`, which tells an idle connection from a slow head.
     builder
@@ -283,31 +290,19 @@ where
     }
 }
 
-/// The axum router of one connection. Every path goes to one handler: calls are told apart by the table of
-/// [`super::routes`], because their paths end in actions (`{id}:pause`) and because a request that is forwarded to the
-/// leader must stay whole until then.
-fn front(shared: Arc<Shared>, connection: Arc<Connection>) -> Router {
-    Router::new()
-        .fallback(respond)
-        .layer(Extension(connection))
-        .with_state(shared)
-}
-
 async fn respond(
-    State(shared): State<Arc<Shared>>,
-    Extension(connection): Extension<Arc<Connection>>,
+    shared: Arc<Shared>,
+    connection: Arc<Connection>,
     request: Request,
-) -> Response {
+) -> Result<Response, Infallible> {
     let exchange = Exchange::new(connection, Arc::clone(&shared.connections));
     let mut reply = reply(&shared, &exchange, request).await;
     exchange.holds(reply.body.len());
-    match reply.pieces.take() {
-        Some(pieces) => to_response(reply, in_pieces(&pieces, exchange)),
-        None => {
-            let body = Body::from(std::mem::take(&mut reply.body));
-            to_response(reply, body)
-        }
-    }
+    let body = match reply.pieces.take() {
+        Some(pieces) => in_pieces(&pieces, exchange),
+        None => Body::from(std::mem::take(&mut reply.body)),
+    };
+    Ok(to_response(reply, body))
 }
 
 async fn reply(shared: &Shared, exchange: &Exchange, request: Request) -> Reply {
@@ -379,15 +374,24 @@ async fn answer(
 }
 
 fn to_response(reply: Reply, body: Body) -> Response {
-    let mut builder = Response::builder().status(reply.status);
-    if !reply.content_type.is_empty() {
-        builder = builder.header("content-type", reply.content_type);
-    }
-    for (name, value) in &reply.headers {
-        builder = builder.header(name, value);
-    }
-    builder = builder.header("x-content-type-options", "nosniff");
-    builder.body(body).unwrap_or_else(|error| {
+    let made = || -> Result<_, axum::http::Error> {
+        let mut headers = HeaderMap::with_capacity(reply.headers.len() + 2);
+        if !reply.content_type.is_empty() {
+            headers.append(header::CONTENT_TYPE, reply.content_type.try_into()?);
+        }
+        for (name, value) in reply.headers {
+            headers.append(HeaderName::try_from(name)?, value.try_into()?);
+        }
+        headers.append(
+            header::X_CONTENT_TYPE_OPTIONS,
+            const { HeaderValue::from_static("nosniff") },
+        );
+        let mut response = Response::new(body);
+        *response.status_mut() = reply.status.try_into()?;
+        *response.headers_mut() = headers;
+        Ok(response)
+    };
+    made().unwrap_or_else(|error| {
         tracing::error!(%error, "an answer has an invalid header");
         let mut plain = Response::new(Body::empty());
         *plain.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;

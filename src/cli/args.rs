@@ -175,6 +175,8 @@ pub(super) enum Noun {
     Status,
     /// Run a node.
     Serve(Box<super::serve::Serve>),
+    /// Measure how fast a cluster takes and hands out work.
+    Bench(super::bench::Bench),
     /// What a node would go by: check it, or print it.
     #[command(subcommand)]
     Config(super::config::Verb),

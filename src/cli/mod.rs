@@ -16,6 +16,7 @@ use clap::{ArgMatches, FromArgMatches};
 mod args;
 mod audit;
 mod backup;
+mod bench;
 mod body;
 mod brake;
 mod calendar;
@@ -197,6 +198,7 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Brake(verb) => brake::run(verb, &client, output).await,
         Noun::Tenant(verb) => tenant::run(verb, &client, output).await,
         Noun::Status => status::run(&client, output).await,
+        Noun::Bench(bench) => bench::run(&bench, &client, output).await,
         Noun::Token(verb) => token::run(verb, &client, output).await,
         Noun::Audit(verb) => audit::run(verb, connection, output).await,
         Noun::Feed(verb) => feed::run(verb, &client, output).await,

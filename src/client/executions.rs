@@ -57,6 +57,21 @@ impl Client {
             .await
     }
 
+    /// Submits one execution and answers only its id, which costs the server less.
+    ///
+    /// # Errors
+    /// As [`Client::submit_execution`].
+    pub async fn submit_for_id<B: Serialize + ?Sized + Sync>(
+        &self,
+        body: &B,
+    ) -> Result<String, Error> {
+        let call = Self::with_body(Method::Post, self.tenant_path("executions"), body)?;
+        let made: Answer<Execution> = self
+            .call(call.header("prefer", Some("return=minimal")))
+            .await?;
+        Ok(made.value.execution_id)
+    }
+
     /// Submits up to 1,000 executions. Each is accepted or refused on its own, and the answers are in the same order.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use crate::node::clock::ManualClock;
 use crate::node::http_calls::HttpCalls;
 use crate::node::identity::{identify, is_drawn, presence, take_place};
 use crate::node::kept_clock::BootClock;
-use crate::node::resources::{disk_reserve, free_bytes};
+use crate::node::resources::{disk_reserve, recent_free_bytes};
 use crate::node::settings::{api_config, leader_settings, members, raft_settings, server_config};
 use crate::node::stop::{Signals, end_process, raft_hook};
 use crate::node::unreadable::Unreadable;
@@ -87,14 +87,13 @@ pub(super) async fn serve(
     let on_fault: upkeep::OnFault = Arc::new(|fault| end_process(fault));
     let keeping = upkeep::keep(Arc::clone(&replica), Arc::clone(&rt), on_fault);
     let _upkeep = AbortOnDrop::from(rt.spawn("upkeep", keeping));
-    let data_path = data.path().to_owned();
     let api = Api::new(Parts {
         leader,
         consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
         replica: Arc::clone(&replica),
         forward: Arc::clone(&raft.node) as Arc<dyn Forward>,
         runtime: Arc::clone(&rt),
-        free_bytes: Box::new(move || free_bytes(&data_path)),
+        free_bytes: Box::new(recent_free_bytes(data.path().to_owned())),
         tls: tls.all(),
         config: api_config(&config, disk_reserve(&config, data.path())),
     });

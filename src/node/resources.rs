@@ -5,7 +5,11 @@
 //! Callers: `node::run`, before anything is opened.
 //! Invariant: log, store, peers and connections at their bounds fit together into the limit on open files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
@@ -97,9 +101,21 @@ fn share(limit: u64, wanted: u32, peers: bool) -> Option<OpenFiles> {
 }
 
 /// Bytes that this user may still write to the disk of `path`; `None` when the system does not say.
-pub(super) fn free_bytes(path: &Path) -> Option<u64> {
+fn free_bytes(path: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(path).ok()?;
     Some(disk.blocks_available().saturating_mul(disk.fragment_size()))
+}
+
+/// [`free_bytes`] for every call that adds work: the system is asked a hundred times a second at most.
+pub(super) fn recent_free_bytes(path: PathBuf) -> impl Fn() -> Option<u64> {
+    let last = Mutex::new((Instant::now(), free_bytes(&path)));
+    move || {
+        let mut last = last.lock();
+        if last.0.elapsed() >= Duration::from_millis(10) {
+            *last = (Instant::now(), free_bytes(&path));
+        }
+        last.1
+    }
 }
 
 /// Free bytes below which this node, when it leads, takes no new work: as configured, else by the size of the disk.

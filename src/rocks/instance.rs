@@ -108,12 +108,22 @@ impl Instance {
     }
 
     pub(super) fn write(&self, batch: &WriteBatch) -> Result<(), Fault> {
-        let mut writes = rocksdb::WriteBatch::default();
-        for (family, key, value) in &batch.ops {
+        let sizes = batch
+            .ops
+            .iter()
+            .map(|(_, key, value)| 16 + key.len() + value.as_ref().map_or(0, Vec::len));
+        let mut writes = rocksdb::WriteBatch::with_capacity_bytes(sizes.sum());
+        // A family is found by its name: once for all of its rows.
+        for rows in batch.ops.chunk_by(|a, b| a.0 == b.0) {
+            let Some((family, ..)) = rows.first() else {
+                continue;
+            };
             let handle = self.family(*family)?;
-            match value {
-                Some(value) => writes.put_cf(handle, key, value),
-                None => writes.delete_cf(handle, key),
+            for (_, key, value) in rows {
+                match value {
+                    Some(value) => writes.put_cf(handle, key, value),
+                    None => writes.delete_cf(handle, key),
+                }
             }
         }
         self.db

@@ -148,7 +148,12 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
     options.set_compression_type(DBCompressionType::Lz4);
     match kind {
         Use::Tiny => {}
-        Use::Lookup => options.set_bottommost_compression_type(DBCompressionType::Zstd),
+        Use::Lookup => {
+            options.set_bottommost_compression_type(DBCompressionType::Zstd);
+            // Whatever is created is looked for first: half a MiB of filter spares that a walk through the memtable.
+            options.set_memtable_whole_key_filtering(true);
+            options.set_memtable_prefix_bloom_ratio(1.0 / 128.0);
+        }
         Use::Archive => {
             options.set_bottommost_compression_type(DBCompressionType::Zstd);
             // Its keys are found nearly always: a filter of the last level would be pure cost.

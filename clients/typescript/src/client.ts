@@ -152,7 +152,9 @@ async function exchange<T>(server: string, target: string, request: RequestInit,
   const problem = isProblem(value) ? value : notPunctual(server, response.status, text);
   // The first sending of the same key is still at work: its answer will be there in a moment.
   if (BUSY.includes(response.status) || problem.code === "idempotency_in_progress") {
-    const seconds = Number(response.headers.get("retry-after") ?? NaN);
+    // A change of leader is over long before the one second that is the least a header can say.
+    const isBrief = ["stopping", "no_leader", "outcome_unknown"].includes(problem.code);
+    const seconds = isBrief ? NaN : Number(response.headers.get("retry-after") ?? NaN);
     // Too much load is the leader's: another way in does not help.
     const elsewhere = BUSY.indexOf(response.status) > 0;
     throw new Unavailable(`${server}: ${response.status} ${problem.detail}`, isNaN(seconds) ? undefined : seconds * 1000, elsewhere);

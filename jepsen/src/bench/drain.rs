@@ -35,6 +35,8 @@ pub struct Seen {
     pub repeated: usize,
     /// Lateness by due minute (milliseconds since the epoch of the minute).
     pub by_minute: BTreeMap<String, Vec<u64>>,
+    /// The same by tenant.
+    pub by_tenant: BTreeMap<String, Vec<u64>>,
 }
 
 struct Shared {
@@ -171,6 +173,8 @@ async fn note(shared: &Shared, leases: &[Value]) {
         if !guard.1.insert(id) {
             guard.0.repeated += 1;
         }
+        let tenant = lease["tenant"].as_str().unwrap_or_default().to_owned();
+        guard.0.by_tenant.entry(tenant).or_default().push(late);
         guard.0.lateness_ms.push(late);
         guard.0.by_minute.entry(minute).or_default().push(late);
     }

@@ -24,8 +24,8 @@ const FAR_MS: u64 = 30 * 86_400_000;
 /// Schedules that fire every second, spread over it, so that a gap shows at its true length.
 const TICKS: usize = 50;
 
-async fn ticking() -> Result<(Cluster, Api), String> {
-    let cluster = Cluster::start(3, "").await?;
+async fn ticking(settings: &str) -> Result<(Cluster, Api), String> {
+    let cluster = Cluster::start(3, settings).await?;
     let api = cluster.api()?;
     let rule = |i| json!({"every": "1s", "anchor": format!("2026-01-01T00:00:00.{:03}Z", i * 1_000 / TICKS)});
     put_schedules(&api, "ticks", TICKS, rule).await?;
@@ -36,8 +36,12 @@ async fn ticking() -> Result<(Cluster, Api), String> {
 ///
 /// # Errors
 /// The first failed call, or an occurrence that was lost or doubled.
-pub async fn failover(rounds: usize, vanishes: bool) -> Result<(String, Value), String> {
-    let (mut cluster, api) = ticking().await?;
+pub async fn failover(
+    rounds: usize,
+    vanishes: bool,
+    settings: &str,
+) -> Result<(String, Value), String> {
+    let (mut cluster, api) = ticking(settings).await?;
     let watchers = Watchers::start(&api, "ticks", 3);
     submit_batches(&api, "probe", rounds * 50, |_| None).await?;
     let hasty = api.clone().with_patience(Duration::from_millis(100));
@@ -88,7 +92,7 @@ pub async fn failover(rounds: usize, vanishes: bool) -> Result<(String, Value), 
 /// # Errors
 /// A failed submission, an execution that was made or started twice, a node that does not exit with 0.
 pub async fn rolling_restart(rounds: usize) -> Result<(String, Value), String> {
-    let (mut cluster, api) = ticking().await?;
+    let (mut cluster, api) = ticking("").await?;
     let servers = [0, 1, 2].map(|node| cluster.url(node)).join(",");
     let punctual = |words: &str| {
         let mut command = tokio::process::Command::from(command());

@@ -7,6 +7,8 @@
 //! it (the product's default); payloads have 100 bytes; client and servers share the machine, so server CPU per
 //! execution is the steadier figure.
 
+pub mod crowds;
+pub mod decades;
 pub mod drain;
 pub mod drills;
 pub mod load;

@@ -14,7 +14,7 @@ pub struct Setting {
     /// Version of the binary, as it says itself.
     pub version: String,
     /// What differs from the defaults.
-    pub config: &'static str,
+    pub config: String,
 }
 
 /// One result line.
@@ -44,6 +44,24 @@ pub fn percentiles(mut values: Vec<u64>) -> Value {
     json!({"count": values.len(), "p50": at(500), "p95": at(950), "p99": at(990), "max": at(1_000)})
 }
 
+/// Which figures are more than 1.5 times the `recorded` ones (by workload, then by name) in every one of `runs`, or missing.
+#[must_use]
+pub fn regressions(recorded: &Value, runs: &[(String, Value)]) -> Vec<String> {
+    let mut found = Vec::new();
+    for (workload, figures) in recorded.as_object().into_iter().flatten() {
+        for (name, then) in figures.as_object().into_iter().flatten() {
+            let same = runs.iter().filter(|(it, _)| it == workload);
+            let best = same
+                .filter_map(|(_, now)| now[name].as_f64())
+                .fold(f64::INFINITY, f64::min);
+            if best > 1.5 * then.as_f64().unwrap_or(0.0) {
+                found.push(format!("{workload}: {name} is {best}, and was {then}"));
+            }
+        }
+    }
+    found
+}
+
 pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -58,6 +76,18 @@ pub fn per_item(total: u64, items: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_regression_is_what_no_run_stays_under() {
+        let recorded = json!({"W": {"cpu": 100}});
+        let run = |cpu: u32| ("W".to_owned(), json!({"cpu": cpu}));
+        assert!(regressions(&recorded, &[run(400), run(150)]).is_empty());
+        assert_eq!(
+            regressions(&recorded, &[run(400), run(151)]),
+            ["W: cpu is 151, and was 100"]
+        );
+        assert_eq!(regressions(&recorded, &[]).len(), 1);
+    }
 
     #[test]
     fn percentiles_are_values_that_occurred() {

@@ -11,13 +11,14 @@ use crate::bench::load::{check_batch, item, payload_of, post, spread, submit_bat
 use crate::bench::report::{per_item, percentiles};
 use crate::cluster::Cluster;
 use crate::http::Api;
+use crate::procfs;
 
-const BATCHED: Shape = Shape {
+pub(super) const BATCHED: Shape = Shape {
     workers: 16,
     max: 100,
     reports_inside: true,
 };
-const SINGLE: Shape = Shape {
+pub(super) const SINGLE: Shape = Shape {
     workers: 16,
     max: 1,
     reports_inside: false,
@@ -27,28 +28,35 @@ const SINGLE_INSIDE: Shape = Shape {
     ..SINGLE
 };
 
-struct Meter<'a> {
+pub(super) struct Meter<'a> {
     cluster: &'a Cluster,
     cpu_ms: u64,
+    own_cpu_ms: u64,
     started: Instant,
 }
 
 impl<'a> Meter<'a> {
-    fn start(cluster: &'a Cluster) -> Self {
+    pub(super) fn start(cluster: &'a Cluster) -> Self {
         Self {
             cluster,
             cpu_ms: cluster.usage().cpu_ms,
+            own_cpu_ms: procfs::usage(std::process::id()).cpu_ms,
             started: Instant::now(),
         }
     }
 
-    fn figures(&self, items: usize) -> Value {
+    pub(super) fn figures(&self, items: usize) -> Value {
         let items = u64::try_from(items).unwrap_or(u64::MAX);
         let ms = u64::try_from(self.started.elapsed().as_millis())
             .unwrap_or(u64::MAX)
             .max(1);
         let cpu_us = self.cluster.usage().cpu_ms.saturating_sub(self.cpu_ms) * 1_000;
+        let own_ms = procfs::usage(std::process::id()).cpu_ms - self.own_cpu_ms;
         json!({
+            // Both sides are slower on a slower machine, so this is what two machines can compare.
+            "server_cpu_percent_of_client": cpu_us / 10 / own_ms.max(1),
+            "rss_mib": self.cluster.usage().rss_bytes >> 20,
+            "disk_kib": procfs::bytes_below(&self.cluster.data_dir(0)) >> 10,
             "items": items, "wall_ms": ms, "per_second": items * 1_000 / ms,
             "server_cpu_us_per_item": per_item(cpu_us, items),
         })
@@ -114,11 +122,39 @@ pub async fn create_and_drain(
     Ok(lines)
 }
 
-/// W3: `count` executions due at one instant.
+/// W1 with `Prefer: return=minimal`.
 ///
 /// # Errors
 /// The first failed call.
-pub async fn burst(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
+pub async fn create_minimal(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
+    let (api, meter) = (cluster.api()?, Meter::start(cluster));
+    spread(count, 64, move |i| {
+        let (api, body) = (api.clone(), item("w1", i, None));
+        async move {
+            let (path, prefer) = (
+                "/v1/tenants/default/executions",
+                [("prefer", "return=minimal")],
+            );
+            let answer = api.at_with(0, reqwest::Method::POST, path, Some(&body), &prefer);
+            answer.await?.success().map(drop)
+        }
+    })
+    .await?;
+    Ok((
+        "W1 create, single calls, minimal answers".into(),
+        meter.figures(count),
+    ))
+}
+
+/// W3: `count` executions due at one instant, taken by the hundred or `singly`.
+///
+/// # Errors
+/// The first failed call.
+pub async fn burst(
+    cluster: &Cluster,
+    count: usize,
+    singly: bool,
+) -> Result<(String, Value), String> {
     let api = cluster.api()?;
     let queue = format!("w3-{count}");
     // Far enough ahead that loading is over before the instant comes.
@@ -133,13 +169,18 @@ pub async fn burst(cluster: &Cluster, count: usize) -> Result<(String, Value), S
         ));
     }
     let meter = Meter::start(cluster);
-    let (seen, _) = drain(&api, &queue, count, BATCHED, Duration::from_secs(600)).await?;
+    let (shape, how) = if singly {
+        (SINGLE_INSIDE, ", 16 single slots")
+    } else {
+        (BATCHED, "")
+    };
+    let (seen, _) = drain(&api, &queue, count, shape, Duration::from_secs(600)).await?;
     let drained_ms = wall_ms().saturating_sub(due);
     let mut figures = meter.figures(count);
     figures["lateness_ms"] = percentiles(seen.lateness_ms);
     figures["drain_ms"] = json!(drained_ms);
     figures["repeated"] = json!(seen.repeated);
-    Ok((format!("W3 {count} due at one instant"), figures))
+    Ok((format!("W3 {count} due at one instant{how}"), figures))
 }
 
 /// W4: `per_second` executions a second for `seconds`.

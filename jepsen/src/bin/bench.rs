@@ -6,12 +6,14 @@
     reason = "its output is its purpose"
 )]
 
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::Parser;
-use jepsen::bench::report::{Setting, line};
-use jepsen::bench::{drills, pages, resting, workloads};
+use jepsen::bench::report::{Setting, line, regressions};
+use jepsen::bench::{crowds, decades, drills, pages, resting, workloads};
 use jepsen::cluster::{Cluster, binary};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
 
 /// Added to each node's configuration; everything else is the default.
@@ -23,7 +25,7 @@ struct Options {
     /// Nodes: 1 or 3.
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; replan.
+    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15; replan.
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -32,12 +34,29 @@ struct Options {
     /// Also the large sizes: 100,000 due at one instant and 5,000,000 resting schedules.
     #[arg(long)]
     full: bool,
+    /// More configuration for the nodes, as TOML; not for w8 to w10.
+    #[arg(long, default_value = "")]
+    settings: String,
+    /// Where w15 draws its figures, as SVG.
+    #[arg(long)]
+    plot: Option<PathBuf>,
+    /// Fail if a figure in this file is exceeded 1.5 times, in each of five tries.
+    #[arg(long)]
+    check: Option<PathBuf>,
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let options = Options::parse();
-    match run(&options).await {
+    // A connection for each of ten thousand workers.
+    if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _as_it_was = setrlimit(Resource::RLIMIT_NOFILE, most, most);
+    }
+    let done = match &options.check {
+        Some(file) => check(&options, file).await,
+        None => run(&options).await.map(drop),
+    };
+    match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error}");
@@ -52,49 +71,115 @@ fn version() -> String {
         .unwrap_or_default()
 }
 
-async fn run(options: &Options) -> Result<(), String> {
+async fn check(options: &Options, file: &Path) -> Result<(), String> {
+    let text = std::fs::read(file).map_err(|e| format!("{}: {e}", file.display()))?;
+    let recorded = serde_json::from_slice(&text).map_err(|e| format!("{}: {e}", file.display()))?;
+    let mut runs = Vec::new();
+    for _ in 0..5 {
+        runs.extend(run(options).await?);
+        if regressions(&recorded, &runs).is_empty() {
+            return Ok(());
+        }
+    }
+    let found = regressions(&recorded, &runs).join("\n");
+    Err(format!(
+        "{found}\nFind the cause; if it is meant, change {}.",
+        file.display()
+    ))
+}
+
+async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
     let setting = Setting {
         nodes: options.nodes,
         version: version(),
-        config: "store.cache_bytes = 64MiB, else defaults; payload 100 bytes",
+        config: format!(
+            "{} store.cache_bytes = 64MiB, else defaults; payload 100 bytes",
+            options.settings
+        )
+        .trim()
+        .to_owned(),
     };
-    let print = |(name, figures): (String, Value)| println!("{}", line(&setting, &name, figures));
-    let scale = if options.quick { 10 } else { 1 };
+    let mut all = Vec::new();
     for workload in &options.only {
-        // Each workload on a fresh cluster, so that none pays for another's data.
-        let fresh = || Cluster::start(options.nodes, SETTINGS);
-        match workload.as_str() {
-            "w1" => {
-                let lines = workloads::create_and_drain(&fresh().await?, 50_000 / scale).await?;
-                lines.into_iter().for_each(print);
-            }
-            "w3" => {
-                print(workloads::burst(&fresh().await?, 20_000 / scale).await?);
-                if options.full {
-                    print(workloads::burst(&fresh().await?, 100_000 / scale).await?);
-                }
-            }
-            "w4" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
-            "w5" => {
-                print(resting::resting(&mut fresh().await?, 500_000 / scale).await?);
-                if options.full {
-                    print(resting::resting(&mut fresh().await?, 5_000_000 / scale).await?);
-                }
-            }
-            "w6" => print(workloads::every_minute(&fresh().await?, 10_000 / scale, 3).await?),
-            "replan" => {
-                print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?)
-            }
-            "w7" => {
-                print(drills::failover(50 / scale, false).await?);
-                print(drills::failover(50 / scale, true).await?);
-            }
-            "w8" => print(drills::rolling_restart(10 / scale).await?),
-            "w9" => print(drills::snapshot(5_000_000_000 / scale as u64).await?),
-            "w10" => print(drills::bulk(1_000_000 / scale).await?),
-            "w11" => print(pages::pages(&fresh().await?, 1_000_000 / scale).await?),
-            other => return Err(format!("no workload {other:?}: w1, or w3 to w11")),
+        measure(options, workload, |(name, figures)| {
+            println!("{}", line(&setting, &name, figures.clone()));
+            all.push((name, figures));
+        })
+        .await?;
+    }
+    if let Some(file) = &options.plot {
+        let points = all.iter().filter(|(name, _)| name.starts_with("W15"));
+        let points: Vec<_> = points.map(|(_, figures)| figures.clone()).collect();
+        std::fs::write(file, decades::plot(&points))
+            .map_err(|e| format!("{}: {e}", file.display()))?;
+    }
+    Ok(all)
+}
+
+async fn measure(
+    options: &Options,
+    workload: &str,
+    mut print: impl FnMut((String, Value)),
+) -> Result<(), String> {
+    let scale = if options.quick { 10 } else { 1 };
+    let settings = format!("{}\n{SETTINGS}", options.settings);
+    // Each workload on a fresh cluster, so that none pays for another's data.
+    let fresh = || Cluster::start(options.nodes, &settings);
+    let sizes = |usual: usize, full: usize| {
+        [usual / scale]
+            .into_iter()
+            .chain(options.full.then_some(full / scale))
+    };
+    match workload {
+        "w1" => {
+            print(workloads::create_minimal(&fresh().await?, 50_000 / scale).await?);
+            let lines = workloads::create_and_drain(&fresh().await?, 50_000 / scale).await?;
+            lines.into_iter().for_each(print);
         }
+        "w3" => {
+            for count in sizes(20_000, 100_000) {
+                print(workloads::burst(&fresh().await?, count, false).await?);
+            }
+            print(workloads::burst(&fresh().await?, 20_000 / scale, true).await?);
+        }
+        "w4" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
+        "w5" => {
+            for count in sizes(500_000, 5_000_000) {
+                print(resting::resting(&mut fresh().await?, count).await?);
+            }
+        }
+        "w6" => {
+            for count in sizes(10_000, 100_000) {
+                print(workloads::every_minute(&fresh().await?, count, 3).await?);
+            }
+        }
+        "w7" => {
+            for vanishes in [false, true] {
+                print(drills::failover(50 / scale, vanishes, &settings).await?);
+            }
+        }
+        "replan" => print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?),
+        "w8" => print(drills::rolling_restart(10 / scale).await?),
+        "w9" => print(drills::snapshot(5_000_000_000 / scale as u64).await?),
+        "w10" => print(drills::bulk(1_000_000 / scale).await?),
+        "w11" => print(pages::pages(&fresh().await?, 1_000_000 / scale).await?),
+        "w12" => {
+            for count in [1_000, 200] {
+                print(crowds::every_second(&fresh().await?, count, 30 / scale).await?);
+            }
+        }
+        "w13" => {
+            for one_is_hot in [false, true] {
+                print(crowds::tenants(&fresh().await?, 500_000 / scale, one_is_hot).await?);
+            }
+        }
+        "w14" => print(crowds::renewals(&fresh().await?, 10_000 / scale).await?),
+        "w15" => {
+            for size in [100, 1_000, 10_000, 100_000, 1_000_000] {
+                print(decades::beside(&fresh().await?, size / scale).await?);
+            }
+        }
+        other => return Err(format!("no workload {other:?}; --help lists them")),
     }
     Ok(())
 }

@@ -105,6 +105,13 @@ fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Obstacle> {
     // Whether the escape before was the first half of a pair.
     let mut is_half = false;
     loop {
+        if !is_half {
+            let rest = bytes.get(at..).unwrap_or_default();
+            at += rest
+                .iter()
+                .take_while(|byte| !matches!(byte, b'"' | b'\\'))
+                .count();
+        }
         let unit = match (bytes.get(at), bytes.get(at + 1)) {
             (Some(b'\\'), Some(b'u')) => hex(bytes.get(at + 2..at + 6)),
             _ => None,

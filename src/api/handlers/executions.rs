@@ -57,7 +57,7 @@ fn writes() -> Vec<Route> {
             .writes()
             .adds_work()
             .takes::<wire::SubmitExecution>()
-            .gives::<wire::Execution>(201, "Created.")
+            .gives::<wire::Execution>(201, "Created. With `Prefer: return=minimal` only its id.")
             .gives::<wire::Execution>(200, "An existing one answers, or a dry run.")
             .refuses(SUBMIT),
         Route::new(
@@ -184,9 +184,15 @@ fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<
     } else {
         201
     };
-    let (shown, revision) = shown_after(api, call, (tenant, &id), done)?;
-    Ok(Reply::json(status, &shown)?
-        .etag(revision)
+    // One that was there already may lie in a queue that the caller does not reach: reading it decides that.
+    let reply = if written != Written::Existing && call.request.prefers_minimal() {
+        let only = serde_json::json!({"execution_id": call.told_id(&id).unwrap_or_default()});
+        Reply::json(status, &only)?.with("preference-applied", "return=minimal")
+    } else {
+        let (shown, revision) = shown_after(api, call, (tenant, &id), done)?;
+        Reply::json(status, &shown)?.etag(revision)
+    };
+    Ok(reply
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))

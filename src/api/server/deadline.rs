@@ -8,6 +8,7 @@
 
 use std::future::Future;
 use std::io;
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -41,8 +42,8 @@ pub(super) struct Timed<S> {
     ahead: BytesMut,
     /// Nothing comes behind `ahead`.
     is_ended: bool,
-    silence: Option<Pin<Box<Sleep>>>,
-    unread: Option<Pin<Box<Sleep>>>,
+    silence: Deadline,
+    unread: Deadline,
     /// What is left of the answer to a head that hyper could not read.
     refusal: Option<Bytes>,
     linger: Option<Linger>,
@@ -65,8 +66,8 @@ impl<S> Timed<S> {
             number: 0,
             ahead: BytesMut::new(),
             is_ended: false,
-            silence: None,
-            unread: None,
+            silence: Deadline::default(),
+            unread: Deadline::default(),
             refusal: None,
             linger: None,
         }
@@ -82,6 +83,18 @@ impl<S> Timed<S> {
         }
     }
 
+    /// Begins the next request, if the answer to this one is delivered.
+    fn turns_to_next(&mut self) -> bool {
+        let ended = self.connection.ended();
+        if ended == self.number {
+            return false;
+        }
+        self.number = ended;
+        self.framing = Framing::default();
+        self.silence.is_set = false;
+        true
+    }
+
     /// Gives hyper what of `buffer` belongs to the request, and keeps the rest.
     fn hand_over(&mut self, buffer: &mut ReadBuf<'_>, before: usize) {
         let was_begun = self.framing.is_begun();
@@ -92,20 +105,30 @@ impl<S> Timed<S> {
         }
         buffer.set_filled(before + taken);
         if !was_begun && self.framing.is_begun() {
-            self.silence = None;
+            self.silence.is_set = false;
             self.connection.began_head();
         }
     }
 }
 
-fn expired(
-    sleep: &mut Option<Pin<Box<Sleep>>>,
-    allowed: Duration,
-    context: &mut Context<'_>,
-) -> bool {
-    let sleep =
-        sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(Instant::now() + allowed)));
-    sleep.as_mut().poll(context).is_ready()
+/// One timer for the life of a connection: moving it ahead takes no lock, as a new one for each request would.
+#[derive(Debug, Default)]
+struct Deadline {
+    timer: Option<Pin<Box<Sleep>>>,
+    is_set: bool,
+}
+
+impl Deadline {
+    /// Sets it `allowed` ahead, unless it is set.
+    fn expired(&mut self, allowed: Duration, context: &mut Context<'_>) -> bool {
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(allowed)));
+        if !std::mem::replace(&mut self.is_set, true) {
+            timer.as_mut().reset(Instant::now() + allowed);
+        }
+        timer.as_mut().poll(context).is_ready()
+    }
 }
 
 fn timed_out(what: &str) -> io::Error {
@@ -115,9 +138,17 @@ fn timed_out(what: &str) -> io::Error {
 impl<S: AsyncRead + Unpin> Timed<S> {
     /// Reads what comes behind the request in hand, to see the peer's end.
     fn watch(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.connection.reads(context.waker());
+        let watched = self.read_ahead(context);
+        // With nothing in hand the socket wakes us, and a second turn for each request is spared.
+        if !self.ahead.is_empty() {
+            self.connection.reads(context.waker());
+        }
+        watched
+    }
+
+    fn read_ahead(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let waits = self.connection.waits();
-        let mut space = [0; 4_096];
+        let mut space = [MaybeUninit::uninit(); 4_096];
         while !self.is_ended {
             if self.ahead.len() >= AHEAD_MAX {
                 // Its end could not be seen any more, and work would be granted to nobody.
@@ -128,7 +159,7 @@ impl<S: AsyncRead + Unpin> Timed<S> {
                     false => Poll::Pending,
                 };
             }
-            let mut more = ReadBuf::new(&mut space);
+            let mut more = ReadBuf::uninit(&mut space);
             ready!(Pin::new(&mut self.inner).poll_read(context, &mut more))?;
             self.is_ended = more.filled().is_empty();
             self.ahead.extend_from_slice(more.filled());
@@ -148,13 +179,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Timed<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.framing.is_complete() {
-            if this.connection.ended() == this.number {
-                return this.watch(context);
-            }
-            this.number = this.connection.ended();
-            this.framing = Framing::default();
-            this.silence = None;
+        if this.framing.is_complete() && !this.turns_to_next() {
+            return this.watch(context);
         }
         let before = buffer.filled().len();
         if !this.ahead.is_empty() {
@@ -175,7 +201,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Timed<S> {
             return Poll::Ready(result);
         }
         match this.allowed() {
-            Some(allowed) if expired(&mut this.silence, allowed, context) => {
+            Some(allowed) if this.silence.expired(allowed, context) => {
                 Poll::Ready(Err(timed_out("the peer was silent for too long")))
             }
             _ => Poll::Pending,
@@ -190,10 +216,10 @@ impl<S: AsyncWrite + Unpin> Timed<S> {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         if poll.is_ready() {
-            self.unread = None;
+            self.unread.is_set = false;
             return poll;
         }
-        if expired(&mut self.unread, self.config.write, context) {
+        if self.unread.expired(self.config.write, context) {
             return Poll::Ready(Err(timed_out("the peer does not read its answer")));
         }
         Poll::Pending
@@ -265,6 +291,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Timed<S> {
         let poll = Pin::new(&mut this.inner).poll_flush(context);
         if poll.is_ready() {
             this.connection.delivered();
+            // Hyper reads again only when it is woken, so the idle time begins here.
+            if this.framing.is_complete()
+                && this.turns_to_next()
+                && this.silence.expired(this.config.idle, context)
+            {
+                context.waker().wake_by_ref();
+            }
         }
         this.written(poll, context)
     }

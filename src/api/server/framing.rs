@@ -73,12 +73,7 @@ impl Framing {
                     self.passed(taken);
                     taken
                 }
-                _ => {
-                    if let Some(byte) = bytes.get_mut(at) {
-                        self.byte(byte);
-                    }
-                    1
-                }
+                _ => self.text(bytes.get_mut(at..).unwrap_or_default()),
             };
         }
         at
@@ -94,20 +89,28 @@ impl Framing {
         };
     }
 
-    fn byte(&mut self, byte: &mut u8) {
-        let was_returned = std::mem::replace(&mut self.is_returned, *byte == b'\r');
-        match *byte {
-            b'\n' if !was_returned => {
+    /// Takes what of `bytes` is inside a line, or one byte of its end. Answers how many.
+    fn text(&mut self, bytes: &mut [u8]) -> usize {
+        let was_returned = std::mem::take(&mut self.is_returned);
+        match bytes {
+            [feed @ b'\n', ..] if !was_returned => {
                 if self.part == Part::Head {
-                    *byte = 0;
+                    *feed = 0;
                 }
                 self.part = Part::Broken;
             }
-            b'\n' => self.line_ended(),
-            b'\r' => {}
-            _ if self.line.len() < LINE_KEPT => self.line.push(*byte),
-            _ => {}
+            [b'\n', ..] => self.line_ended(),
+            [b'\r', ..] => self.is_returned = true,
+            _ => {
+                let end = bytes.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+                let (inside, room) = (end.unwrap_or(bytes.len()), LINE_KEPT - self.line.len());
+                self.line.reserve_exact(room);
+                self.line
+                    .extend_from_slice(bytes.get(..inside.min(room)).unwrap_or_default());
+                return inside;
+            }
         }
+        1
     }
 
     fn line_ended(&mut self) {
@@ -134,6 +137,8 @@ impl Framing {
             (Part::Trailers, true) => Part::Complete,
             (part, _) => part,
         };
+        self.line = line;
+        self.line.clear();
     }
 
     fn header(&mut self, line: &[u8]) {

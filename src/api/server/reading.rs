@@ -14,7 +14,6 @@ use crate::access::Credential;
 use crate::call::{HEADERS, Request, parse_query};
 use crate::problem::{Code, Error, LimitMet};
 use crate::reply::Reply;
-use crate::routes::Matched;
 use crate::server::connections::Exchange;
 use crate::{Api, ApiConfig};
 use punctual_base::time::Timestamp;
@@ -62,7 +61,7 @@ pub(super) fn manner(api: &Api, head: &Parts) -> Manner {
             ..Manner::default()
         };
     }
-    let Matched::Route(route, _) = api.routes.find(head.method.as_str(), path) else {
+    let Some(route) = api.routes.row(head.method.as_str(), path) else {
         return Manner::default();
     };
     let query = parse_query(head.uri.query().unwrap_or_default()).unwrap_or_default();
@@ -77,7 +76,9 @@ pub(super) fn manner(api: &Api, head: &Parts) -> Manner {
 
 /// The value of a header that may be there once. Whoever sends it twice, or unreadable, may mean another than we would take.
 fn single<'h>(head: &'h Parts, name: &str) -> Result<Option<&'h str>, Error> {
-    let mut values = head.headers.get_all(name).iter();
+    // A walk over a handful of headers is cheaper than parsing and hashing the name.
+    let named = head.headers.iter().filter(|(it, _)| it.as_str() == name);
+    let mut values = named.map(|(_, value)| value);
     let refuse = |why: &str| Error::new(Code::MalformedRequest, format!("the header {name} {why}"));
     match (values.next(), values.next()) {
         (None, _) => Ok(None),
@@ -104,10 +105,7 @@ pub(super) fn check(api: &Api, head: &Parts) -> Result<Credential, Error> {
         }
     }
     check_caller(api, head)?;
-    let route = match api.routes.find(head.method.as_str(), head.uri.path()) {
-        Matched::Route(route, _) => Some(route),
-        _ => None,
-    };
+    let route = api.routes.row(head.method.as_str(), head.uri.path());
     let credential = api.greet(route, single(head, "authorization")?)?;
     if single(head, "content-encoding")?.is_some_and(|c| !c.eq_ignore_ascii_case("identity")) {
         return Err(Error::new(

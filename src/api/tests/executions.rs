@@ -13,6 +13,21 @@ fn ids(list: &Answered) -> Vec<&str> {
 }
 
 #[tokio::test]
+async fn who_prefers_a_minimal_answer_gets_the_id_alone() {
+    let node = Node::leading();
+    let headers = [
+        ("prefer", "wait=3, return=minimal"),
+        ("idempotency-key", "k"),
+    ];
+    let submit = || node.ask_with("POST", COLLECTION, r#"{"kind":"mail"}"#, &headers);
+    let made = submit().await.must(201);
+    let listed = node.ask("GET", COLLECTION, "").await;
+    assert_eq!(made.body, json!({"execution_id": ids(&listed)[0]}));
+    assert_eq!(made.header("preference-applied"), "return=minimal");
+    assert_eq!(submit().await.must(201).body, made.body);
+}
+
+#[tokio::test]
 async fn a_submission_is_created_with_a_minted_id_and_read_back() {
     let node = Node::leading();
     let body = r#"{"kind":"mail","queue":"email","payload":{"n":1.50},"delay":"5m","priority":9}"#;

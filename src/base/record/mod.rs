@@ -35,6 +35,7 @@
 //! entry. A level never falls: rows written under it stay, and a node that cannot read them is refused by the others.
 
 mod added;
+mod index;
 mod int;
 mod read;
 pub mod rehearsal;
@@ -88,7 +89,7 @@ impl Format {
 /// # Errors
 /// [`Error`] for a type that breaks the rules above; `out` then ends in half a value.
 pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<u16, Error> {
-    write::encode(value, out, rehearsal::rows())
+    write::encode(value, out, rehearsal::added())
 }
 
 /// Reads a value that takes all of `bytes`. Memory is bounded by their number: a length is believed only as far as bytes
@@ -97,7 +98,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<u16
 /// # Errors
 /// [`Error`], which tells bytes of a newer build from broken ones.
 pub fn decode<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<T, Error> {
-    read::decode(format, bytes, rehearsal::rows())
+    read::decode(format, bytes, rehearsal::added().rows())
 }
 
 /// Why a value cannot be written or read.

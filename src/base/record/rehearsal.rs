@@ -8,6 +8,7 @@
 use std::sync::OnceLock;
 
 use super::added::{ADDED, Added, LEVEL};
+use super::index::{Index, Table};
 
 /// Which side of the upgrade a process plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,11 +27,13 @@ const NEXT: Added = Added {
     level: LEVEL + 1,
 };
 
-static ROWS: [Added; ADDED.len() + 1] = {
+static REAL: Table<{ ADDED.len() }> = Table::new(ADDED);
+
+static WITH_NEXT: Table<{ ADDED.len() + 1 }> = {
     let mut rows = [NEXT; ADDED.len() + 1];
     let (known, _) = rows.split_at_mut(ADDED.len());
     known.copy_from_slice(ADDED);
-    rows
+    Table::new(&rows)
 };
 
 static PLAYED: OnceLock<Build> = OnceLock::new();
@@ -51,10 +54,10 @@ pub fn level() -> u16 {
 
 /// Every addition that may be written.
 #[inline]
-pub(super) fn rows() -> &'static [Added] {
+pub(super) fn added() -> Index<'static> {
     match PLAYED.get() {
-        Some(_) => &ROWS,
-        None => ADDED,
+        Some(_) => WITH_NEXT.index(),
+        None => REAL.index(),
     }
 }
 

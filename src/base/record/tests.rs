@@ -7,6 +7,7 @@ use bincode::Options;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::index::Table;
 use super::testing::Sampler;
 use super::{Added, Error, Format, added, int, read, write};
 use crate::fault::Fault;
@@ -75,6 +76,8 @@ mod after {
     }
 }
 
+static INDEXED: Table<{ GROWN.len() }> = Table::new(GROWN);
+
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {
     Added {
         to,
@@ -136,7 +139,7 @@ fn new_row() -> after::Row {
 
 fn encode<T: Serialize>(value: &T) -> (Vec<u8>, u16) {
     let mut out = Vec::new();
-    let level = write::encode(value, &mut out, GROWN).expect("encodes");
+    let level = write::encode(value, &mut out, INDEXED.index()).expect("encodes");
     (out, level)
 }
 
@@ -332,7 +335,7 @@ fn nesting_has_a_bound_on_both_sides() {
     let nested = |depth| (0..depth).fold(Nested::End, |inner, _| Nested::Deeper(Box::new(inner)));
     let (bytes, _) = encode(&nested(63));
     assert_eq!(decode::<Nested>(&bytes).expect("reads"), nested(63));
-    assert!(write::encode(&nested(70), &mut Vec::new(), &[]).is_err());
+    assert!(write::encode(&nested(70), &mut Vec::new(), INDEXED.index()).is_err());
     // All zeros: the first variant, for ever.
     assert!(decode::<Nested>(&vec![0; 100_000]).is_err());
 }
@@ -340,7 +343,7 @@ fn nesting_has_a_bound_on_both_sides() {
 #[test]
 fn types_that_cannot_grow_are_refused() {
     fn refused<T: Serialize + Debug>(value: &T) {
-        let written = write::encode(value, &mut Vec::new(), &[]);
+        let written = write::encode(value, &mut Vec::new(), INDEXED.index());
         assert!(written.is_err(), "{value:?}");
     }
     #[derive(Debug, Serialize)]

@@ -9,13 +9,14 @@ use serde::ser::{
     SerializeTupleStruct, SerializeTupleVariant,
 };
 
-use super::added::{self, Added, FIRST_LEVEL};
+use super::added::FIRST_LEVEL;
+use super::index::Index;
 use super::{DEPTH_MAX, Error, FIELDS_MAX, int};
 
 pub(super) fn encode<T: Serialize + ?Sized>(
     value: &T,
     out: &mut Vec<u8>,
-    added: &[Added],
+    added: Index<'_>,
 ) -> Result<u16, Error> {
     let mut writer = Writer {
         out,
@@ -29,7 +30,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(
 
 struct Writer<'a> {
     out: &'a mut Vec<u8>,
-    added: &'a [Added],
+    added: Index<'a>,
     /// The highest that was needed so far.
     level: u16,
     depth: u8,
@@ -55,12 +56,8 @@ impl<'a> Writer<'a> {
         self.need(to, variant, 0);
     }
 
-    #[inline(always)]
     fn need(&mut self, to: &str, variant: &str, count: u8) {
-        if !self.added.is_empty() {
-            let level = added::level(self.added, to, variant, count);
-            self.level = self.level.max(level);
-        }
+        self.level = self.level.max(self.added.level(to, variant, count));
     }
 
     fn fields<'w>(

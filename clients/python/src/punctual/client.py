@@ -157,7 +157,9 @@ class Client(Calls):
         problem: Problem = value if is_problem else _not_punctual(server, text)
         # The first sending of the same key is still at work: its answer will be there in a moment.
         if status in _BUSY or problem["code"] == "idempotency_in_progress":
-            after = _seconds(answered.get("Retry-After"))
+            # A change of leader is over long before the one second that is the least a header can say.
+            is_brief = problem["code"] in ("stopping", "no_leader", "outcome_unknown")
+            after = None if is_brief else _seconds(answered.get("Retry-After"))
             # Too much load is the leader's: another way in does not help.
             raise Unavailable(f"{server}: {status} {problem.get('detail')}", after, elsewhere=status in _BUSY[1:])
         raise Refused(status, problem)

@@ -1,0 +1,178 @@
+//! W12 to W14: many schedules that fire, many tenants in one burst, many workers that hold leases.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::bench::drain::drain;
+use crate::bench::load::{check_batch, item, post, spread, submit_batches, wall_ms};
+use crate::bench::report::{per_item, percentiles};
+use crate::bench::workloads::{BATCHED, Meter, put_schedules, steady};
+use crate::cluster::Cluster;
+use crate::http::Api;
+
+const LONG: Duration = Duration::from_secs(900);
+const TENANTS: usize = 100;
+const RENEWAL: Duration = Duration::from_secs(10);
+
+/// W12: `count` schedules fire at each of `seconds` whole seconds.
+///
+/// # Errors
+/// The first failed call.
+pub async fn every_second(
+    cluster: &Cluster,
+    count: usize,
+    seconds: usize,
+) -> Result<(String, Value), String> {
+    let api = cluster.api()?;
+    let rule = |_| json!({"every": "1s", "anchor": "2026-01-01T00:00:00Z"});
+    put_schedules(&api, "w12", count, rule).await?;
+    let meter = Meter::start(cluster);
+    let (seen, _) = drain(&api, "w12", count * seconds, BATCHED, LONG).await?;
+    let mut figures = meter.figures(seen.completed);
+    figures["lateness_ms"] = percentiles(seen.lateness_ms);
+    Ok((
+        format!("W12 {count} every-second schedules, {seconds} s"),
+        figures,
+    ))
+}
+
+/// W13: `count` executions of a hundred tenants are due at one instant. With `one_is_hot` they are all the first tenant's, and
+/// each of the others has ten.
+///
+/// # Errors
+/// The first failed call.
+pub async fn tenants(
+    cluster: &Cluster,
+    count: usize,
+    one_is_hot: bool,
+) -> Result<(String, Value), String> {
+    let api = cluster.api()?;
+    let due = wall_ms() + 5_000 + count as u64 / 25;
+    let mut batches = Vec::new();
+    for tenant in 0..TENANTS {
+        api.put(&format!("/v1/tenants/t{tenant}"), &json!({}))
+            .await?
+            .success()?;
+        let share = match (one_is_hot, tenant) {
+            (false, _) => count / TENANTS,
+            (true, 0) => count,
+            (true, _) => 10,
+        };
+        batches.extend(
+            (0..share)
+                .step_by(500)
+                .map(|from| (tenant, from..share.min(from + 500))),
+        );
+    }
+    let (all, caller) = (
+        batches.iter().map(|(_, range)| range.len()).sum(),
+        api.clone(),
+    );
+    spread(batches.len(), 8, move |batch| {
+        let (api, (tenant, range)) = (caller.clone(), batches[batch].clone());
+        async move {
+            let items: Vec<_> = range.map(|i| item("w13", i, Some(due))).collect();
+            let path = format!("/v1/tenants/t{tenant}/executions:batch");
+            check_batch(
+                &post(&api, &path, &json!({"items": items})).await?,
+                items.len(),
+            )
+        }
+    })
+    .await?;
+    let ahead = due
+        .checked_sub(wall_ms() + 200)
+        .ok_or("loading took too long for this burst")?;
+    sleep(Duration::from_millis(ahead)).await;
+    let meter = Meter::start(cluster);
+    let (mut seen, _) = drain(&api, "w13", all, BATCHED, LONG).await?;
+    let mut figures = meter.figures(all);
+    let firsts = seen
+        .by_tenant
+        .values()
+        .filter_map(|late| late.iter().min().copied());
+    figures["first_lease_by_tenant_ms"] = percentiles(firsts.collect());
+    figures["lateness_first_tenant_ms"] =
+        percentiles(seen.by_tenant.remove("t0").unwrap_or_default());
+    figures["lateness_others_ms"] = percentiles(seen.by_tenant.into_values().flatten().collect());
+    let whose = if one_is_hot {
+        "one hot tenant"
+    } else {
+        "100 tenants"
+    };
+    Ok((format!("W13 {count} due at one instant, {whose}"), figures))
+}
+
+/// Claims `count` leases of `queue`; answers the body that renews them.
+pub(super) async fn hold(
+    api: &Api,
+    queue: &str,
+    worker: usize,
+    count: usize,
+) -> Result<Value, String> {
+    let (worker, mut held) = (format!("holder-{worker}"), Vec::new());
+    while held.len() < count {
+        let claim = json!({"worker_id": worker, "queues": [queue], "max": count - held.len(), "lease_ms": 120_000, "wait_ms": 30_000});
+        let answer = post(api, "/v1/leases:claim", &claim).await?;
+        let leases = answer["leases"]
+            .as_array()
+            .filter(|leases| !leases.is_empty());
+        held.extend(leases.ok_or("no work came")?.iter().map(|it| {
+            json!({"execution_id": it["execution_id"], "attempt": it["attempt"], "fencing_token": it["fencing_token"]})
+        }));
+    }
+    Ok(json!({"worker_id": worker, "leases": held}))
+}
+
+pub(super) async fn renew(api: &Api, held: &Value) -> Result<(), String> {
+    let answer = post(api, "/v1/leases:renew", held).await?;
+    match answer["results"].as_array() {
+        Some(results) if results.iter().all(|it| it["status"] == "ok") => Ok(()),
+        _ => Err(format!("a lease was lost: {answer}")),
+    }
+}
+
+/// W14: `workers` each wait for work, and renew ten leases every ten seconds; beside them 50 executions a second.
+///
+/// # Errors
+/// The first failed call, or a lost lease.
+pub async fn renewals(cluster: &Cluster, workers: usize) -> Result<(String, Value), String> {
+    let (api, mut tasks) = (cluster.api()?, JoinSet::<Result<(), String>>::new());
+    submit_batches(&api, "held", workers * 10, |_| None).await?;
+    let began = Instant::now();
+    for worker in 0..workers {
+        let held = hold(&api, "held", worker, 10).await?;
+        let claim = json!({"worker_id": held["worker_id"], "queues": ["idle"], "wait_ms": 60_000});
+        let (renewing, waiting) = (api.clone(), api.clone());
+        let mut next = began + Duration::from_micros((worker * 10_000_000 / workers) as u64);
+        tasks.spawn(async move {
+            loop {
+                while next <= Instant::now() {
+                    next += RENEWAL;
+                }
+                sleep_until(next).await;
+                renew(&renewing, &held).await?;
+            }
+        });
+        tasks.spawn(async move {
+            loop {
+                post(&waiting, "/v1/leases:claim", &claim).await?;
+            }
+        });
+    }
+    let before = cluster.usage().cpu_ms;
+    sleep(RENEWAL).await;
+    let percent = per_item(cluster.usage().cpu_ms - before, 10 * RENEWAL.as_secs());
+    let beside = steady(cluster, 50, 10).await?.1;
+    if let Some(ended) = tasks.try_join_next() {
+        return Err(format!("a worker ended: {ended:?}"));
+    }
+    let figures = json!({"percent_of_a_core": percent, "lateness_ms": beside["lateness_ms"], "rss_mib": beside["rss_mib"]});
+    Ok((
+        format!("W14 {workers} waiting workers with ten leases each"),
+        figures,
+    ))
+}

@@ -1,0 +1,102 @@
+//! W15: what a firing, a grant and a renewal cost beside more and more that rests, as figures and as a picture.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::bench::crowds::{every_second, hold, renew};
+use crate::bench::drain::drain;
+use crate::bench::load::submit_batches;
+use crate::bench::resting::rule;
+use crate::bench::workloads::{BATCHED, Meter, put_schedules};
+use crate::cluster::Cluster;
+use crate::wait;
+
+const LONG: Duration = Duration::from_secs(1_800);
+const SAMPLE: usize = 10_000;
+/// Field, words and colour.
+const SERIES: [(&str, &str, &str); 3] = [
+    ("fire_us", "fire, grant, complete", "#b45309"),
+    ("grant_us", "grant, complete", "#1d4ed8"),
+    ("renew_us", "renew", "#047857"),
+];
+
+/// The costs beside `size` resting schedules and as many finished executions.
+///
+/// # Errors
+/// The first failed call.
+pub async fn beside(cluster: &Cluster, size: usize) -> Result<(String, Value), String> {
+    let api = cluster.api()?;
+    put_schedules(&api, "resting", size, rule).await?;
+    submit_batches(&api, "finished", size, |_| None).await?;
+    drain(&api, "finished", size, BATCHED, LONG).await?;
+    wait::until(
+        "the end of the compactions that loading caused",
+        LONG,
+        || async {
+            let before = cluster.usage().cpu_ms;
+            sleep(Duration::from_secs(1)).await;
+            (cluster.usage().cpu_ms - before < 100).then_some(())
+        },
+    )
+    .await?;
+    let cost = |figures: Value| figures["server_cpu_us_per_item"].clone();
+
+    submit_batches(&api, "held", 100, |_| None).await?;
+    let held = hold(&api, "held", 0, 100).await?;
+    let meter = Meter::start(cluster);
+    for _ in 0..SAMPLE / 20 {
+        renew(&api, &held).await?;
+    }
+    let renew_us = cost(meter.figures(SAMPLE * 5));
+
+    submit_batches(&api, "sample", SAMPLE, |_| None).await?;
+    let meter = Meter::start(cluster);
+    drain(&api, "sample", SAMPLE, BATCHED, LONG).await?;
+    let grant_us = cost(meter.figures(SAMPLE));
+
+    let fire_us = cost(every_second(cluster, 1_000, SAMPLE / 1_000).await?.1);
+    let figures =
+        json!({"size": size, "fire_us": fire_us, "grant_us": grant_us, "renew_us": renew_us});
+    Ok((
+        format!("W15 beside {size} resting and {size} finished"),
+        figures,
+    ))
+}
+
+/// SVG of the figures of five sizes, a decade apart.
+#[must_use]
+pub fn plot(points: &[Value]) -> String {
+    let cost = |point: &Value, field: &str| point[field].as_f64().unwrap_or(0.0);
+    let costs = points
+        .iter()
+        .flat_map(|point| SERIES.map(|(field, ..)| cost(point, field)));
+    let top = costs.fold(1.0, f64::max);
+    let (x, y) = (|i: usize| 50 + i * 110, |us: f64| 260.0 - us / top * 190.0);
+    let mut svg = String::from(
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 680 320' font-family='sans-serif' font-size='13' text-anchor='middle'>\n\
+         <rect width='680' height='320' fill='white'/><path d='M30 260H510' stroke='gray'/>\n\
+         <text x='270' y='24' font-weight='bold'>Server CPU per execution, µs</text>\n\
+         <text x='270' y='305'>resting schedules, and as many finished executions</text>\n",
+    );
+    for (i, point) in points.iter().enumerate() {
+        svg += &format!("<text x='{}' y='280'>{}</text>\n", x(i), point["size"]);
+    }
+    for (field, words, colour) in SERIES {
+        let (mut line, mut last) = (String::new(), 0.0);
+        for (i, us) in points.iter().map(|point| cost(point, field)).enumerate() {
+            last = y(us);
+            line += &format!("{},{last:.0} ", x(i));
+            svg += &format!(
+                "<text x='{}' y='{last:.0}' dy='-8' fill='{colour}'>{us:.0}</text>\n",
+                x(i)
+            );
+        }
+        svg += &format!(
+            "<polyline points='{line}' fill='none' stroke='{colour}' stroke-width='2'/>\n\
+             <text x='515' y='{last:.0}' text-anchor='start' fill='{colour}'>{words}</text>\n"
+        );
+    }
+    svg + "</svg>\n"
+}

@@ -1,0 +1,100 @@
+//! The additions, found by name without a walk over all of them.
+//!
+//! Purpose: every struct and variant that is written asks for its level, and the list grows with each release. Callers:
+//! [`super::write`]. Invariant: [`Index::level`] is [`added::level`] of the same rows.
+
+use super::added::{self, Added, FIRST_LEVEL};
+
+const BUCKETS: usize = 2_048;
+
+/// A hash table that is made while compiling; `ROWS` is the number of rows.
+pub(super) struct Table<const ROWS: usize> {
+    /// By bucket.
+    rows: [Added; ROWS],
+    /// Where each bucket begins, and the last one ends.
+    starts: [u16; BUCKETS + 1],
+}
+
+/// A [`Table`] of any size.
+#[derive(Clone, Copy)]
+pub(super) struct Index<'a> {
+    rows: &'a [Added],
+    starts: &'a [u16; BUCKETS + 1],
+}
+
+impl<const ROWS: usize> Table<ROWS> {
+    pub(super) const fn new(added: &[Added]) -> Self {
+        let (mut rows, mut starts) = ([added[0]; ROWS], [0; BUCKETS + 1]);
+        // A counting sort: sizes, then ends, which fall to the starts as the rows are placed.
+        let mut at = 0;
+        while at < ROWS {
+            starts[bucket(added[at].to, added[at].variant)] += 1;
+            at += 1;
+        }
+        at = 0;
+        while at < BUCKETS {
+            starts[at + 1] += starts[at];
+            at += 1;
+        }
+        at = 0;
+        while at < ROWS {
+            let start = &mut starts[bucket(added[at].to, added[at].variant)];
+            *start -= 1;
+            rows[*start as usize] = added[at];
+            at += 1;
+        }
+        Self { rows, starts }
+    }
+
+    pub(super) const fn index(&self) -> Index<'_> {
+        Index {
+            rows: &self.rows,
+            starts: &self.starts,
+        }
+    }
+}
+
+impl<'a> Index<'a> {
+    pub(super) const fn rows(self) -> &'a [Added] {
+        self.rows
+    }
+
+    /// The level that `count` fields of a struct or variant need.
+    pub(super) fn level(self, to: &str, variant: &str, count: u8) -> u16 {
+        let bucket = bucket(to, variant);
+        match &self.rows[self.starts[bucket].into()..self.starts[bucket + 1].into()] {
+            [] => FIRST_LEVEL,
+            rows => added::level(rows, to, variant, count),
+        }
+    }
+}
+
+const fn bucket(to: &str, variant: &str) -> usize {
+    const fn ends(name: &str) -> usize {
+        match name.as_bytes() {
+            [first, .., last] => (name.len() * 31 + *first as usize) * 31 + *last as usize,
+            _ => 0,
+        }
+    }
+    (ends(to) * 7 + ends(variant)) % BUCKETS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::ADDED;
+
+    #[test]
+    fn it_answers_as_the_list_does_and_looks_at_few_rows() {
+        let table = Table::<{ ADDED.len() }>::new(ADDED);
+        for row in ADDED {
+            for variant in [row.variant, "", "Other"] {
+                for count in [0, row.from, row.from + 1] {
+                    let walked = added::level(ADDED, row.to, variant, count);
+                    assert_eq!(table.index().level(row.to, variant, count), walked);
+                }
+            }
+        }
+        assert!(table.starts.windows(2).all(|pair| pair[1] - pair[0] <= 16));
+    }
+}

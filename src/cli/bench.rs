@@ -1,0 +1,231 @@
+//! `punctual bench`: what a cluster that is there can do, as a client sees it.
+//!
+//! Callers: `cli::call`. Invariant: it works in a queue that it has made for itself, and takes no other work.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use futures::future::try_join_all;
+use serde::Serialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::exit::Code;
+use super::failure::Failure;
+use super::output::Output;
+use super::progress::Progress;
+use punctual_base::rt::SystemClock;
+use punctual_base::time::Clock as _;
+use punctual_base::width;
+use punctual_client::{Call, Client, Method};
+use punctual_wire::{Claim, Lease, ReportAction, ReportItem, ReportStatus};
+
+/// Executions in one call of the batched steps.
+const BATCH: u32 = 100;
+/// So long workers wait for work that does not come.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Args)]
+pub(super) struct Bench {
+    /// Executions in each step.
+    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
+    count: u32,
+    /// Calls in flight.
+    #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1_000))]
+    callers: u32,
+    /// Size of each payload.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(..=32_768))]
+    payload_bytes: u16,
+}
+
+/// One line of the summary.
+#[derive(Debug, Serialize)]
+struct Figures {
+    step: &'static str,
+    executions: u32,
+    per_second: u128,
+    call_p50_us: u128,
+    call_p99_us: u128,
+}
+
+/// A step that is under way.
+struct Step<'a> {
+    client: &'a Client,
+    queue: &'a str,
+    count: u32,
+    /// Executions in one call.
+    size: u32,
+    begun: Cell<u32>,
+    done: Cell<u32>,
+    moved_at: Cell<Instant>,
+    calls: RefCell<Vec<Duration>>,
+}
+
+pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Result<Code, Failure> {
+    let queue = format!("bench-{}", SystemClock.wall().millis());
+    let path = format!("/v1/queues/{queue}");
+    let made = Call::new(Method::Put, &path).json(&json!({"retention": {"succeeded": "1d"}}))?;
+    client
+        .call::<IgnoredAny>(made.header("if-none-match", Some("*")))
+        .await?;
+    output.note(&format!(
+        "Running {} executions in queue {queue}. Other work may be late meanwhile.",
+        2 * bench.count
+    ));
+    let steps = measure(bench, (client, &queue), output)
+        .await
+        .inspect_err(|_| {
+            output.note(&format!(
+                "Queue {queue} is left, with the work that was not done."
+            ));
+        })?;
+    if output.is_json() {
+        output.json(&json!({"callers": bench.callers, "payload_bytes": bench.payload_bytes, "steps": steps}));
+    } else {
+        let ms = |us: u128| format!("{}.{} ms", us / 1_000, us / 100 % 10);
+        let row = |it: &Figures| {
+            vec![
+                it.step.to_owned(),
+                it.per_second.to_string(),
+                ms(it.call_p50_us),
+                ms(it.call_p99_us),
+            ]
+        };
+        let rows: Vec<_> = steps.iter().map(row).collect();
+        output.table(&["STEP", "EXECUTIONS/S", "CALL P50", "CALL P99"], &rows);
+    }
+    client
+        .call::<IgnoredAny>(Call::new(Method::Delete, path))
+        .await?;
+    Ok(Code::Ok)
+}
+
+async fn measure(
+    bench: &Bench,
+    (client, queue): (&Client, &str),
+    output: &Output,
+) -> Result<Vec<Figures>, Failure> {
+    let item =
+        json!({"kind": "bench", "queue": queue, "payload": "x".repeat(bench.payload_bytes.into())});
+    let mut all = Vec::new();
+    for (name, size, submits) in [
+        ("submit, 1 a call", 1, true),
+        ("claim and complete, 1 a call", 1, false),
+        ("submit, 100 a call", BATCH, true),
+        ("claim and complete, 100 a call", BATCH, false),
+    ] {
+        let began = Instant::now();
+        let step = Step {
+            client,
+            queue,
+            count: bench.count,
+            size,
+            begun: Cell::new(0),
+            done: Cell::new(0),
+            moved_at: Cell::new(began),
+            calls: RefCell::default(),
+        };
+        let caller = async |number| match submits {
+            true => step.submit(&item).await,
+            false => step.work(number).await,
+        };
+        let callers = try_join_all((0..bench.callers).map(|number| Box::pin(caller(number))));
+        let look = async || {
+            (
+                Some((step.done.get().into(), step.count.into())),
+                name.to_owned(),
+            )
+        };
+        Progress::new(output).during(callers, look).await?;
+        all.push(step.figures(name, began));
+    }
+    Ok(all)
+}
+
+impl Step<'_> {
+    async fn submit(&self, item: &Value) -> Result<(), Failure> {
+        while self.begun.get() < self.count {
+            let size = self.size.min(self.count - self.begun.get());
+            self.begun.set(self.begun.get() + size);
+            let sent = Instant::now();
+            if self.size == 1 {
+                self.client.submit_for_id(item).await?;
+            } else {
+                let items = vec![item; width::to_usize(size.into())];
+                let results = self.client.submit_executions(&items).await?.value.items;
+                if let Some(problem) = results.into_iter().find_map(|it| it.result.problem) {
+                    return Err(punctual_client::Error::Problem(Box::new(problem)).into());
+                }
+            }
+            self.answered(sent, size);
+        }
+        Ok(())
+    }
+
+    /// As `punctual worker` does it: each claim reports what the last one brought.
+    async fn work(&self, number: u32) -> Result<(), Failure> {
+        let mut claim = Claim {
+            worker_id: format!("{}-{number}", self.queue),
+            queues: Some(vec![self.queue.to_owned()]),
+            max: Some(self.size),
+            ..Claim::default()
+        };
+        while self.done.get() < self.count {
+            if self.moved_at.get().elapsed() > PATIENCE {
+                return Err(Failure::other(format!(
+                    "no work came for {} s; `punctual queue explain {}` says why",
+                    PATIENCE.as_secs(),
+                    self.queue
+                )));
+            }
+            claim.wait_ms = Some(if claim.reports.is_empty() { 100 } else { 0 });
+            let sent = Instant::now();
+            let answer = self.client.claim(&claim).await?.value;
+            let accepted = answer
+                .reports
+                .iter()
+                .map(|it| u32::from(it.status == ReportStatus::Ok));
+            self.answered(sent, accepted.sum());
+            claim.reports = answer.leases.into_iter().map(completed).collect();
+        }
+        Ok(())
+    }
+
+    fn answered(&self, sent: Instant, done: u32) {
+        if done > 0 {
+            self.done.set(self.done.get() + done);
+            self.moved_at.set(Instant::now());
+            self.calls.borrow_mut().push(sent.elapsed());
+        }
+    }
+
+    fn figures(&self, step: &'static str, began: Instant) -> Figures {
+        let mut calls = self.calls.take();
+        calls.sort_unstable();
+        let at = |percent: usize| {
+            calls
+                .get(calls.len() * percent / 100)
+                .map_or(0, Duration::as_micros)
+        };
+        let took = (self.moved_at.get() - began).as_micros().max(1);
+        Figures {
+            step,
+            executions: self.done.get(),
+            per_second: u128::from(self.done.get()) * 1_000_000 / took,
+            call_p50_us: at(50),
+            call_p99_us: at(99),
+        }
+    }
+}
+
+fn completed(lease: Lease) -> ReportItem {
+    ReportItem {
+        action: Some(ReportAction::Complete),
+        execution_id: lease.execution_id,
+        attempt: lease.attempt,
+        fencing_token: lease.fencing_token,
+        ..ReportItem::default()
+    }
+}
