@@ -98,7 +98,11 @@ async fn more_silent_connections_than_files_do_not_end_a_node() {
         crowd.spawn(silent(address.clone()));
     }
     // All places are taken, and whoever has been silent for longest makes way.
-    crowd.join_next().await;
+    for _ in 48..300 {
+        crowd.join_next().await;
+    }
+    // So did the connection of the first submission: a call that was sent on it at that moment would fail.
+    let api = cluster.api().expect("a client");
     let during = submit(&api, "during", "kept").await;
     during.expect("a submission in the crowd");
     drop(crowd);

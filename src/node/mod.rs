@@ -87,7 +87,8 @@ pub fn run(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
     punctual_store::log::diverged::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     let raft_threads = runtime("raft", threads.clamp(2, 4))?;
-    let api_threads = runtime("api", threads.clamp(2, 8))?;
+    // A core is left to Raft and the log: one more thread here would mostly wake up to steal.
+    let api_threads = runtime("api", (threads - 1).clamp(1, 8))?;
     if !config.dev {
         api_threads.block_on(time_service::wait(
             SystemClock.monotonic(),

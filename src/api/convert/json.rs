@@ -73,6 +73,7 @@ impl Obstacle {
 /// Looks through `text`, which is one JSON value, once.
 fn check(text: &str) -> Result<(), Obstacle> {
     let bytes = text.as_bytes();
+    let has_escapes = bytes.contains(&b'\\');
     let (mut at, mut depth) = (0, 0);
     while let Some(byte) = bytes.get(at) {
         match byte {
@@ -83,6 +84,10 @@ fn check(text: &str) -> Result<(), Obstacle> {
                 }
             }
             b']' | b'}' => depth -= 1,
+            b'"' if !has_escapes => {
+                let rest = text.get(at + 1..).unwrap_or_default();
+                at += 1 + rest.find('"').unwrap_or(rest.len());
+            }
             b'"' => at = end_of_string(bytes, at + 1)?,
             b'-' | b'0'..=b'9' => {
                 let rest = text.get(at..).unwrap_or_default();
@@ -105,13 +110,6 @@ fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Obstacle> {
     // Whether the escape before was the first half of a pair.
     let mut is_half = false;
     loop {
-        if !is_half {
-            let rest = bytes.get(at..).unwrap_or_default();
-            at += rest
-                .iter()
-                .take_while(|byte| !matches!(byte, b'"' | b'\\'))
-                .count();
-        }
         let unit = match (bytes.get(at), bytes.get(at + 1)) {
             (Some(b'\\'), Some(b'u')) => hex(bytes.get(at + 2..at + 6)),
             _ => None,

@@ -302,7 +302,7 @@ pub(super) fn of<'a>(
 }
 
 /// The level that `count` fields of a struct or variant need.
-#[inline]
+#[inline(never)]
 pub(super) fn level(rows: &[Added], to: &str, variant: &str, count: u8) -> u16 {
     of(rows, to, variant)
         .filter(|row| row.from == 0 || row.from < count)

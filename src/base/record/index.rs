@@ -59,7 +59,8 @@ impl<'a> Index<'a> {
         self.rows
     }
 
-    /// The level that `count` fields of a struct or variant need.
+    /// The level that `count` fields of a struct or variant need. Inlined, the bucket is a constant.
+    #[inline]
     pub(super) fn level(self, to: &str, variant: &str, count: u8) -> u16 {
         let bucket = bucket(to, variant);
         match &self.rows[self.starts[bucket].into()..self.starts[bucket + 1].into()] {
@@ -69,7 +70,9 @@ impl<'a> Index<'a> {
     }
 }
 
+#[inline]
 const fn bucket(to: &str, variant: &str) -> usize {
+    #[inline]
     const fn ends(name: &str) -> usize {
         match name.as_bytes() {
             [first, .., last] => (name.len() * 31 + *first as usize) * 31 + *last as usize,

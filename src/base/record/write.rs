@@ -37,6 +37,7 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
+    #[inline]
     fn enter(&mut self) -> Result<(), Error> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -51,15 +52,18 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    #[inline]
     fn variant(&mut self, to: &str, index: u32, variant: &str) {
         int::put(self.out, u64::from(index));
         self.need(to, variant, 0);
     }
 
+    #[inline]
     fn need(&mut self, to: &str, variant: &str, count: u8) {
         self.level = self.level.max(self.added.level(to, variant, count));
     }
 
+    #[inline]
     fn fields<'w>(
         &'w mut self,
         to: &'static str,

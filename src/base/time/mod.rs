@@ -88,7 +88,19 @@ impl Timestamp {
         let ms = self.0.rem_euclid(86_400_000);
         let (h, m, s) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
         let ms = ms % 1_000;
-        format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{ms:03}Z")
+        if !(0..=9_999).contains(&year) {
+            return format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{ms:03}Z");
+        }
+        // By hand: `format!` was a fifteenth of all that a call costs.
+        let mut text = String::with_capacity(24);
+        push_digits::<4>(&mut text, year, '-');
+        push_digits::<2>(&mut text, month, '-');
+        push_digits::<2>(&mut text, day, 'T');
+        push_digits::<2>(&mut text, h, ':');
+        push_digits::<2>(&mut text, m, ':');
+        push_digits::<2>(&mut text, s, '.');
+        push_digits::<3>(&mut text, ms, 'Z');
+        text
     }
 
     /// Reads RFC 3339 with any offset, as [`instant::read`] does; fractions below a millisecond are cut. `None` if it is
@@ -97,6 +109,19 @@ impl Timestamp {
     pub fn parse_rfc3339(text: &str) -> Option<Self> {
         instant::read(text)?.instant()
     }
+}
+
+/// The last `N` decimal digits of `number`, and what follows them.
+fn push_digits<const N: usize>(text: &mut String, number: impl Into<i64>, then: char) {
+    let (mut digits, mut left) = ([b'0'; N], number.into().unsigned_abs());
+    for digit in digits.iter_mut().rev() {
+        *digit += (left % 10) as u8;
+        left /= 10;
+    }
+    for digit in digits {
+        text.push(digit.into());
+    }
+    text.push(then);
 }
 
 impl fmt::Display for Timestamp {
