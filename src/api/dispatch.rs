@@ -164,12 +164,6 @@ impl Api {
                     ..Error::new(Code::MethodNotAllowed, detail)
                 });
             }
-            Matched::Later(what) => {
-                return Err(Error::new(
-                    Code::NotImplemented,
-                    format!("this version does not have it yet: {what}"),
-                ));
-            }
             Matched::Nothing => {
                 return Err(Error::new(
                     Code::RouteNotFound,

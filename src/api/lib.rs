@@ -41,7 +41,6 @@ pub mod routes;
 pub mod server;
 pub mod strict;
 pub mod tls;
-pub mod unsupported;
 
 #[cfg(test)]
 mod testing;
@@ -139,7 +138,7 @@ impl Api {
     /// Over its parts.
     #[must_use]
     pub fn new(parts: Parts) -> Arc<Self> {
-        let routes = Routes::new(handlers::all(), unsupported::CALLS);
+        let routes = Routes::new(handlers::all());
         Arc::new(Self {
             leader: parts.leader,
             consensus: parts.consensus,

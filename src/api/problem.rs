@@ -56,7 +56,7 @@ codes! {
     InvalidParameter: "invalid_parameter", 400, false, "A query parameter or header is wrong.";
     InvalidCursor: "invalid_cursor", 400, false, "The cursor is not one that this list gave out.";
     NotSupported: "not_supported", 422, false, "A known feature that this version does not have.";
-    NotImplemented: "not_implemented", 501, false, "A known call that this version does not have.";
+    NotImplemented: "not_implemented", 501, false, "A transfer coding other than chunked.";
     AuthNotConfigured: "auth_not_configured", 400, false,
         "An Authorization header was sent, but authentication is not configured.";
     Unauthenticated: "unauthenticated", 401, false, "No token came with the request, or one that does not hold.";

@@ -3,7 +3,7 @@
 
 use punctual_api::problem::Code;
 use punctual_api::routes::Routes;
-use punctual_api::{handlers, openapi, unsupported};
+use punctual_api::{handlers, openapi};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_wire::Json;
 
@@ -78,7 +78,7 @@ fn a_node_without_a_majority_shows_what_it_knows() {
 
 #[test]
 fn every_action_is_a_call_with_fields_that_the_contract_has() {
-    let routes = Routes::new(handlers::all(), unsupported::CALLS);
+    let routes = Routes::new(handlers::all());
     let contract: serde_json::Value =
         serde_json::from_str(&openapi::document(&routes, "")).unwrap();
     let operations = contract["paths"]

@@ -12,7 +12,7 @@ const COMPONENTS: &str = "#/components/schemas/";
 /// Of a file's document: one manifest, or a list of them.
 #[must_use]
 pub fn json_schema() -> Value {
-    let document = openapi::document(&Routes::new(handlers::all(), &[]), "");
+    let document = openapi::document(&Routes::new(handlers::all()), "");
     let document: Value =
         serde_json::from_str(&document.replace(COMPONENTS, "#/definitions/")).unwrap_or_default();
     let mut all = document["components"]["schemas"]

@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn what_answers_may_lack_exists() {
-        let text = crate::openapi::document(&Routes::new(handlers::all(), &[]), "1");
+        let text = crate::openapi::document(&Routes::new(handlers::all()), "1");
         let document: Value = serde_json::from_str(&text).unwrap();
         for (name, fields) in MAY_LACK {
             let schema = &document["components"]["schemas"][*name];

@@ -89,8 +89,6 @@ pub enum Matched<'a> {
     Route(&'a Route, BTreeMap<&'static str, String>),
     /// The path is known, with these methods.
     OtherMethods(BTreeSet<&'static str>),
-    /// A known call that this version does not have: what it would be.
-    Later(&'static str),
     Nothing,
 }
 
@@ -99,13 +97,11 @@ pub enum Matched<'a> {
 pub struct Routes {
     rows: Vec<(Vec<Part>, Route)>,
     root: Branch,
-    later: Vec<(&'static str, Vec<Part>, &'static str)>,
 }
 
 impl Routes {
-    /// From rows and from the list of calls that are known but missing (method, pattern, what).
     #[must_use]
-    pub fn new(rows: Vec<Route>, later: &[(&'static str, &'static str, &'static str)]) -> Self {
+    pub fn new(rows: Vec<Route>) -> Self {
         let mut rows: Vec<_> = rows.into_iter().map(|r| (parts(r.pattern), r)).collect();
         rows.sort_by_cached_key(|(parts, _)| parts.iter().map(Part::rank).collect::<Vec<_>>());
         let mut root = Branch::default();
@@ -113,11 +109,7 @@ impl Routes {
             route.number = number;
             root.insert(parts, number);
         }
-        let later = later
-            .iter()
-            .map(|(m, p, what)| (*m, parts(p), *what))
-            .collect();
-        Self { rows, root, later }
+        Self { rows, root }
     }
 
     /// The rows.
@@ -130,15 +122,6 @@ impl Routes {
     pub fn find(&self, method: &str, path: &str) -> Matched<'_> {
         if let Some(route) = self.row(method, path) {
             return Matched::Route(route, self.names(route, path));
-        }
-        for (later_method, parts, what) in &self.later {
-            let mut segments = path.split('/').skip(1);
-            let fits = parts
-                .iter()
-                .all(|part| segments.next().is_some_and(|s| part.fits(s)));
-            if *later_method == method && fits && segments.next().is_none() {
-                return Matched::Later(what);
-            }
         }
         let methods: BTreeSet<_> = self.at(path).map(|route| route.method).collect();
         match methods.is_empty() {

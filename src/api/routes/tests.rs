@@ -8,18 +8,15 @@ async fn nothing(_: Arc<Api>, _: Call) -> Result<Reply, Error> {
 
 fn routes() -> Routes {
     let row = |method, pattern| Route::new(method, pattern, pattern, handler!(nothing));
-    Routes::new(
-        vec![
-            row("GET", "/v1/q/{queue}"),
-            row("POST", "/v1/q/{queue}:pause"),
-            row("POST", "/v1/q:batch"),
-            row("GET", "/v1/keys/{key}"),
-            row("POST", "/v1/keys/{key}:drop"),
-            row("PUT", "/v1/q/{queue}"),
-            row("GET", "/"),
-        ],
-        &[("POST", "/v1/q/{queue}:explain", "explanations")],
-    )
+    Routes::new(vec![
+        row("GET", "/v1/q/{queue}"),
+        row("POST", "/v1/q/{queue}:pause"),
+        row("POST", "/v1/q:batch"),
+        row("GET", "/v1/keys/{key}"),
+        row("POST", "/v1/keys/{key}:drop"),
+        row("PUT", "/v1/q/{queue}"),
+        row("GET", "/"),
+    ])
 }
 
 #[test]
@@ -31,14 +28,12 @@ fn names_actions_and_methods_are_told_apart() {
             format!("{} {}", route.pattern, names.join(","))
         }
         Matched::OtherMethods(methods) => format!("{methods:?}"),
-        Matched::Later(what) => what.to_owned(),
         Matched::Nothing => "-".to_owned(),
     };
     assert_eq!(found("GET", "/v1/q/a"), "/v1/q/{queue} a");
     assert_eq!(found("HEAD", "/v1/q/a"), "/v1/q/{queue} a");
     assert_eq!(found("POST", "/v1/q/a:pause"), "/v1/q/{queue}:pause a");
     assert_eq!(found("POST", "/v1/q:batch"), "/v1/q:batch ");
-    assert_eq!(found("POST", "/v1/q/a:explain"), "explanations");
     assert_eq!(found("POST", "/v1/q/a:fly"), "-");
     assert_eq!(found("POST", "/v1/q/:pause"), "-");
     assert_eq!(found("GET", "/v1/keys/a%2Fb:c"), "/v1/keys/{key} a/b:c");

@@ -33,26 +33,6 @@ async fn unknown_paths_methods_parameters_and_later_calls_are_told_apart() {
 }
 
 #[tokio::test]
-async fn every_call_of_the_list_of_later_ones_says_so() {
-    let node = Node::leading();
-    for (method, pattern, what) in crate::unsupported::CALLS {
-        let path = pattern
-            .replace("{tenant}", "default")
-            .replace("{schedule}", "a")
-            .replace("{execution}", "a")
-            .replace("{queue}", "a")
-            .replace("{key}", "a")
-            .replace("{calendar}", "a");
-        let answer = node.ask(method, &path, "{}").await.must(501);
-        assert_eq!(answer.code(), "not_implemented", "{method} {path}");
-        assert!(
-            answer.body["detail"].as_str().unwrap().contains(what),
-            "{what}"
-        );
-    }
-}
-
-#[tokio::test]
 async fn a_problem_carries_the_request_id_and_its_documented_shape() {
     let node = Node::leading();
     let answer = node.ask("GET", "/v1/queues/none", "").await.must(404);

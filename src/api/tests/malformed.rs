@@ -458,7 +458,7 @@ proptest! {
             for method in ["GET", "PUT", "POST", "DELETE", "BREW"] {
                 let headers = [("if-match", value.as_str()), ("idempotency-key", value.as_str())];
                 let answer = node.ask_with(method, &target, "{}", &headers).await;
-                prop_assert!(answer.status < 500 || answer.status == 501, "{method} {target}: {:#}", answer.body);
+                prop_assert!(answer.status < 500, "{method} {target}: {:#}", answer.body);
             }
             Ok(())
         })?;
