@@ -34,7 +34,7 @@ pub(super) enum Verb {
     /// Submit work, for now or for later.
     Submit(Box<Submit>),
     /// Show many, in order of creation.
-    List(list::List),
+    List(Box<list::List>),
     /// Show one with its attempts.
     Get {
         /// Its id.
@@ -171,7 +171,7 @@ pub(super) struct Submit {
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
     match verb {
         Verb::Submit(submit) => self::submit(*submit, client, output).await,
-        Verb::List(list) => list::run(list, client, output).await.map(|()| Code::Ok),
+        Verb::List(list) => list::run(*list, client, output).await.map(|()| Code::Ok),
         Verb::Get { execution, wait } => match wait {
             Some(wait) => wait_for(&execution, wait, client, output).await,
             None => get(&execution, client, output).await,

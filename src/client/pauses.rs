@@ -57,7 +57,7 @@ impl Client {
         page_size: Option<u32>,
         cursor: Option<&str>,
     ) -> Result<Answer<Page<KeyLimits>>, Error> {
-        self.call(paged(&self.tenant_path("keys"), page_size, cursor))
+        self.call(paged(self.tenant_path("keys"), page_size, cursor))
             .await
     }
 

@@ -212,8 +212,8 @@ impl Api {
             .is_none_or(|before| before.spec != after.spec)
         {
             let wanted = Put {
-                tenant: tenant.clone(),
-                id: id.clone(),
+                tenant,
+                id,
                 body: Body::Whole(whole(&after.spec)?),
                 expect,
                 of_body: false,

@@ -180,7 +180,7 @@ impl Load {
         else {
             return Ok(None);
         };
-        let queue = queue_name_of(&reader, row.queue).to_owned();
+        let queue = queue_name_of(&reader, row.queue);
         if call.param("queue")?.is_some_and(|only| only != queue)
             || !call.rights.reaches_queue(&queue)
         {

@@ -100,7 +100,7 @@ async fn queues_take_turns_at_a_slot_that_they_share() {
                 .say("w", "complete", &[reference(&claimed["leases"][0])])
                 .await;
         };
-        futures::future::join_all(["q", "q", "q", "r", "r", "r"].map(|queue| work(queue))).await;
+        futures::future::join_all(["q", "q", "q", "r", "r", "r"].map(work)).await;
         assert_eq!(*order.lock(), "qrqrqr", "{path}");
     }
 }
