@@ -121,13 +121,15 @@ async fn assert_healed(cluster: &Cluster, api: &Api, watchers: Watchers) {
         .await;
     paused.expect("an answer").success().expect("a pause");
     agree(api, &[0, 1, 2], WIDE).await.expect("equal indexes");
-    let first = holdings(api, 0).await.expect("lists");
-    for node in 1..3 {
-        assert!(
-            first == holdings(api, node).await.expect("lists"),
-            "node {node}"
-        );
-    }
+    // A paused cluster still counts what it skips, once a second: all three have to be read in between.
+    let same = || async {
+        let lists = tokio::try_join!(holdings(api, 0), holdings(api, 1), holdings(api, 2));
+        let (first, second, third) = lists.expect("lists");
+        (first == second && first == third).then_some(())
+    };
+    wait::until("equal lists", WIDE, same)
+        .await
+        .expect("nodes that agree");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

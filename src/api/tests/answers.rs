@@ -34,6 +34,8 @@ fn check(api: &Api, method: &str, path: &str, answer: &Answered) {
     let schema = content.and_then(|all| all.values().next()?.get("schema"));
     if let Some(schema) = schema.filter(|_| answer.reply.content_type.contains("json"))
         && !answer.body.is_null()
+        // Who asks for a minimal answer has opted out of the schema.
+        && answer.reply.header("preference-applied").is_none()
         && let Err(wrong) = fits(document, schema, &answer.body)
     {
         panic!("{method} {path} answers {status}, but in the document {wrong}");

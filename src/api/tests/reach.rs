@@ -17,6 +17,7 @@ const OTHERS: &[&str] = &[
     "createSchedule",
     "discardDeadLetters",
     "putSchedules",
+    "replayDeadLetters",
     "submitExecution",
     "submitExecutions",
     // They list.
@@ -32,6 +33,13 @@ const OTHERS: &[&str] = &[
     "putCalendar",
     "getKey",
     "getKeyBrake",
+    "getKeyThrottle",
+    "getTenantThrottle",
+    "listKeys",
+    "pauseKey",
+    "resumeKey",
+    "putKeyThrottle",
+    "putTenantThrottle",
     "getTenant",
     "deleteTenant",
     "pauseTenant",
@@ -139,6 +147,8 @@ async fn what_a_body_names_in_another_queue_is_not_there() {
         ask(&node, &token, "POST", &path, &body.to_string()).await
     };
     let ids = json!({"execution_ids": ["mine", "theirs", "none"]});
+    let replayed = post("dead-letters:replay", ids.clone()).await.must(200);
+    assert_eq!(replayed.body["items"][1]["result"]["status"], 404);
     let discarded = post("dead-letters:discard", ids).await.must(200);
     let code = |i: usize| &discarded.body["items"][i]["result"]["problem"]["code"];
     assert_eq!(code(0), "not_final");
@@ -217,6 +227,8 @@ async fn who_reaches_all_queues_of_a_tenant_may_pause_it() {
     for (method, path, body) in [
         ("POST", ":pause", ""),
         ("PUT", "/keys/k", r#"{"max_leased": 1}"#),
+        ("POST", "/keys/k:pause", ""),
+        ("POST", "/keys/k:resume", ""),
         ("POST", ":resume", ""),
     ] {
         let path = format!("{TENANT}{path}");
