@@ -50,7 +50,8 @@ async function looksRight(name, options) {
     if (title === 'api') await page.locator('.curl').waitFor();
     // In grey, states are told apart by mark and word.
     for (const state of await page.locator('.state').allInnerTexts()) assert.match(state, /^\S\s+\w+/, title);
-    assert(size < 40_000, `${title}: ${size} bytes`);
+    // The forecast has a link for each of 1,440 minutes, and does not refresh itself.
+    assert(size < (title === 'forecast' ? 140_000 : 40_000), `${title}: ${size} bytes`);
     assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} ${title} is too wide`);
     // The policy of the pages lets no script in but theirs; the debugger's own way is not held to it.
     await page.evaluate(axe);
