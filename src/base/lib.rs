@@ -19,6 +19,7 @@ pub mod limits;
 pub mod record;
 pub mod rt;
 pub mod rule;
+pub mod system;
 pub mod time;
 pub mod vocabulary;
 pub mod width;

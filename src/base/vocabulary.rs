@@ -5,11 +5,16 @@
 //! Invariants: those of [`crate::record`], so new values go last; a word never changes.
 
 mod control;
+mod providers;
 mod words;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use control::{ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect};
+pub use providers::{
+    BlockedBy, DriftClass, DriftKind, ProviderType, QuarantineCause, ResourceAction, SendOutcome,
+    StepKind, StepPurpose, StepStatus, SyncState,
+};
 use words::{Values, words};
 
 words! {

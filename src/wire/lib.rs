@@ -45,6 +45,7 @@ mod brake;
 mod calendar;
 mod cluster;
 mod dead_letters;
+mod drift;
 mod execution;
 mod explain;
 mod feed;
@@ -63,6 +64,7 @@ mod plan_policy;
 mod policy;
 mod preview;
 mod problem;
+mod provider;
 mod queue;
 mod scalar;
 mod schedule;
@@ -79,6 +81,10 @@ pub use cluster::{
 };
 pub use dead_letters::{
     DeadLetterChoice, DeadLetterGroup, DeadLetterGroups, DeadLetterResult, DeadLetterResults,
+};
+pub use drift::{
+    ControlSummary, Drift, ReconciliationCheckpoint, ResourceHealth, ResourceOperation,
+    SteerResource,
 };
 pub use execution::{
     Attempt, Cancel, CancelRequested, CancelResult, Cancelled, Execution, Replay, Reschedule,
@@ -117,8 +123,15 @@ pub use preview::{
     RetryPreview, RetryPreviewResult, Upcoming, UpcomingOccurrences, ZoneChange,
 };
 pub use problem::{FieldError, Problem};
+pub use provider::{
+    Mutation, ProviderInstance, ProviderJob, ProviderSpec, ScanAnswer, ScanReport, SendResult,
+    StepAnswer, StepPayload, StepReport,
+};
+pub use punctual_base::system;
 pub use punctual_base::vocabulary::{
-    ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect,
+    BlockedBy, ChangeAction, DriftClass, DriftKind, PlanStatus, PolicyStatus, ProviderType,
+    QuarantineCause, ResourceAction, ResourceKind, RuleEffect, SendOutcome, StepKind, StepPurpose,
+    StepStatus, SyncState,
 };
 pub use queue::{
     Backlog, KeyLimits, KindPause, Pause, Preference, Queue, QueueDefaults, QueueRetention,

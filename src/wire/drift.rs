@@ -1,0 +1,164 @@
+//! The health of managed resources: operations, observations, drift.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{
+    Attribution, BlockedBy, DriftClass, DriftKind, Instant, PlanField, ProviderInstance,
+    QuarantineCause, ResourceAction, StepKind, StepPurpose, StepStatus, SyncState,
+};
+
+/// Whether a resource is as its manifest says, and what to do if not.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ResourceHealth {
+    /// Kind and name, such as `Schedule/billing/close-day`.
+    pub resource: String,
+    /// The collection that manages it.
+    pub collection: String,
+    /// Where its manifest wants it.
+    pub provider: String,
+    /// The desired version.
+    pub version: u64,
+    /// SHA-256 of the desired state.
+    pub spec_hash: String,
+    /// Who applied that version.
+    pub updated: Attribution,
+    /// All of this in a word.
+    pub sync: SyncState,
+    /// What was last seen at the provider; `null` for this scheduler's own objects.
+    pub observed: Option<ReconciliationCheckpoint>,
+    /// It was observed within three scan periods.
+    pub fresh: bool,
+    /// How it differs.
+    pub drift: Option<Drift>,
+    /// Its latest operation.
+    pub operation: Option<ResourceOperation>,
+    /// Why nothing is sent for it.
+    pub quarantine: Option<QuarantineCause>,
+    /// Nothing is sent for it until then.
+    pub paused_until: Option<Instant>,
+    /// Automatic repairs in the last hour.
+    pub flaps: u64,
+    /// What to do; `null`: nothing.
+    pub action: Option<String>,
+}
+
+/// What is known of a job at its provider.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ReconciliationCheckpoint {
+    /// Its name there.
+    pub external_name: String,
+    /// The version that was last verified; 0: none.
+    pub observed_version: u64,
+    /// SHA-256 of what was seen; `null`: no job.
+    pub observed_hash: Option<String>,
+    /// When it was last seen, alone or by a complete scan.
+    pub updated_at: Option<Instant>,
+    /// Who saw it.
+    pub adapter_version: Option<String>,
+}
+
+/// A change that no plan made.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Drift {
+    /// What happened.
+    pub kind: DriftKind,
+    /// What is done about it.
+    pub class: DriftClass,
+    /// When it was found.
+    pub since: Instant,
+    /// `before` is desired, `after` is observed.
+    pub fields: Vec<PlanField>,
+}
+
+/// The steps that bring one resource to one version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ResourceOperation {
+    /// Never used again.
+    pub operation_id: String,
+    /// The plan that wrote the version.
+    pub plan_id: String,
+    /// Why it exists.
+    pub purpose: StepPurpose,
+    /// The version that it brings about.
+    pub resource_version: u64,
+    /// The version that was verified before it; 0: none.
+    pub prior_version: u64,
+    /// Version of the set of policies by which it was last evaluated.
+    pub policy_version: u64,
+    /// SHA-256 of the call of its step; the first half is the token.
+    pub request_hash: String,
+    /// In order.
+    pub steps: Vec<StepKind>,
+    /// The present one, from 1.
+    pub step: u32,
+    /// Calls made for that step.
+    pub attempt: u32,
+    /// Where it stands.
+    pub status: StepStatus,
+    /// What holds it back.
+    pub blocked: Option<BlockedBy>,
+    /// A call was allowed, and no observation has told its outcome.
+    pub may_have_applied: bool,
+    /// The execution of its step, in the tenant `sys`.
+    pub execution_id: Option<String>,
+    /// When it began.
+    pub created_at: Instant,
+    /// Its step does not begin before: the end of a hold or a soak.
+    pub next_at: Option<Instant>,
+    /// The provider's last error; `null` also if the token does not see payloads.
+    pub last_error: Option<String>,
+    /// Those of its plan, and its own.
+    pub approvals: Vec<Attribution>,
+    /// Approvals that it still needs.
+    pub approvals_missing: u32,
+    /// The provider that a move leaves.
+    pub source: Option<String>,
+    /// Of a move: due times up to this belong to the source, later ones to the target.
+    pub cut_at: Option<Instant>,
+    /// Of a move between two outside providers: due times after the cut that passed before the target was enabled.
+    pub missed: u32,
+}
+
+/// Body of `:steer` of a resource.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct SteerResource {
+    /// What to do.
+    #[schema(required)]
+    pub action: Option<ResourceAction>,
+    /// When a `pause` ends; left out: in 24 h.
+    pub until: Option<Instant>,
+    /// Why, for the audit log.
+    pub reason: Option<String>,
+}
+
+/// The control plane in numbers.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ControlSummary {
+    /// Managed resources by `sync`; every state is listed.
+    pub resources: BTreeMap<String, u64>,
+    /// Operations whose step is due.
+    pub backlog: u64,
+    /// How long the oldest of these steps has been due.
+    pub backlog_age_ms: u64,
+    /// Age of the oldest drift that is not ignored.
+    pub drift_age_ms: u64,
+    /// Age of the oldest call whose outcome is unknown.
+    pub unknown_age_ms: u64,
+    /// Plans that wait for approval.
+    pub awaiting_approval: u64,
+    /// Age of the oldest of them.
+    pub approval_age_ms: u64,
+    /// Plans of the last hour that are denied, and operations that are, by rule.
+    pub denials: BTreeMap<String, u64>,
+    /// All providers.
+    pub providers: Vec<ProviderInstance>,
+}
