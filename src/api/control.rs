@@ -1,15 +1,21 @@
 //! The control plane: from manifests to a stored plan, and from a plan to commands.
 //!
 //! Callers: `handlers::plans`, `handlers::resources`; the command line checks manifests offline with [`manifest`] and [`schema`].
-//! Reading order: [`manifest`], `planning`, `applying`, `native` (all that knows this scheduler's own objects). Invariants:
+//! Reading order: [`manifest`], `planning`, `applying`, `native` (all that knows this scheduler's own objects); for schedules
+//! that run elsewhere `provider`, `foreign`, `reporting`, `scanning`, `health`. Invariants:
 //! 1. Whatever reads a whole collection or plan does so on a copy of the state, away from the async threads.
 //! 2. Nothing here is a gate: apply checks each step again (`state::control`). Checks here make refusals come before the first change.
 
 pub(crate) mod applying;
+mod foreign;
+pub(crate) mod health;
 pub mod manifest;
 mod native;
 pub(crate) mod planning;
 pub(crate) mod policy;
+mod provider;
+mod reporting;
+mod scanning;
 pub mod schema;
 pub(crate) mod shown;
 
@@ -38,7 +44,9 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
         let (right, role) = match kind {
             ResourceKind::Schedule => (Right::Produce, "producer"),
             ResourceKind::Queue | ResourceKind::Calendar => (Right::Operate, "operator"),
-            ResourceKind::Tenant | ResourceKind::Policy => (Right::Administer, "admin"),
+            ResourceKind::Tenant | ResourceKind::Policy | ResourceKind::Provider => {
+                (Right::Administer, "admin")
+            }
         };
         if !call.rights.may(right) {
             let detail = format!(

@@ -46,6 +46,8 @@ pub fn document(routes: &Routes, version: &str) -> String {
     let mut schemas = BTreeMap::new();
     let mut paths: BTreeMap<&str, PathItem> = BTreeMap::new();
     add_schema::<Problem>(&mut schemas);
+    // Only a manifest holds one.
+    add_schema::<punctual_wire::ProviderSpec>(&mut schemas);
     for route in routes.iter() {
         for used in uses(route) {
             let mut found = Vec::new();
@@ -128,6 +130,8 @@ fn finished(document: &utoipa::openapi::OpenApi, uses: &Uses) -> String {
 fn schema_uses(routes: &Routes) -> Uses {
     let mut uses = Uses::default();
     uses.answered.insert(Problem::name().into_owned());
+    uses.sent
+        .insert(punctual_wire::ProviderSpec::name().into_owned());
     for route in routes.iter() {
         let answers = route
             .answers

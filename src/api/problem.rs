@@ -91,6 +91,7 @@ codes! {
     ManagedByManifest: "managed_by_manifest", 409, false, "A collection of manifests manages the object.";
     PruneGuard: "prune_guard", 409, false, "The prune looks like an accident.";
     Pinned: "pinned", 409, false, "The change was rolled back before.";
+    ResourceBusy: "resource_busy", 409, false, "The state of the resource at its provider does not allow it.";
     BaseMoved: "base_moved", 409, false, "A resource is not as it was when the change was planned.";
     PlanHashMismatch: "plan_hash_mismatch", 409, false, "The plan has another hash.";
     PlanEnded: "plan_ended", 409, false, "The plan is applied, expired or incomplete.";

@@ -45,6 +45,7 @@ mod overlaps;
 mod overview;
 mod plan_policies;
 mod plans;
+mod providers;
 mod reach;
 mod schedules;
 mod search;

@@ -166,6 +166,16 @@ bounds! {
     APPROVALS: 1 ..= 32 "items", "Approvals of a plan.";
     FINDINGS: 0 ..= 100 "items", "Findings that are kept of a plan, the gravest first.";
     TESTED_PLANS: 1 ..= 50 "items", "Plans that a policy is tested against.";
+    JOB_BYTES: 0 ..= 16_384 "bytes", "`spec` of a schedule at a provider, as JSON text.";
+    JOB_NAME_BYTES: 1 ..= 255 "bytes", "Name of a job at its provider.";
+    SCANNED_JOBS: 0 ..= 10_000 "items", "Jobs that a scan of one provider reports.";
+    SCAN_EVERY_MS: 1_000 ..= 86_400_000 "ms", "Time between two scans of a provider.";
+    SEND_DEADLINE_MS: 100 ..= 600_000 "ms", "How long a call to a provider may take.";
+    PROVIDER_WAIT_MS: 0 ..= 2_592_000_000 "ms", "`settle`, `token_ttl`, `unknown_budget` and `soak` of a provider.";
+    PROVIDER_TEXT: 0 ..= 400 "characters", "An error or a marker that a provider reports; the rest is cut.";
+    CALLS_IN_FLIGHT: 1 ..= 500 "items", "Concurrent calls to providers: any `max_in_flight`, and all together.";
+    STEP_ATTEMPTS: 0 ..= 25 "items", "Calls to a provider for one step.";
+    FLAPS: 0 ..= 3 "items", "Automatic repairs of a resource within an hour; then it is quarantined.";
     OPERATION_RATE: 1 ..= 1_000 "items", "Things that an operation deals with in a second.";
     RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation, a brake or what is resumed comes up to full speed.";
     AFTER: 0 ..= 100 "items", "Executions that one execution waits for.";

@@ -36,9 +36,15 @@ pub fn of(state: &DesiredState) -> Value {
         "provider": state.provider, "class": state.class, "region": state.region,
         "protect": state.protect, "orphan": state.orphan,
     });
+    if let Some(options) = &state.foreign {
+        document["external_name"] = json!(options.external_name);
+        document["disabled"] = json!(options.disabled);
+        document["drift"] = json!(options.drift);
+        document["ignore_fields"] = json!(options.ignore_fields);
+    }
     strip(
         &mut document,
-        &json!({"provider": NATIVE, "protect": false, "orphan": false}),
+        &json!({"provider": NATIVE, "protect": false, "orphan": false, "disabled": false, "ignore_fields": []}),
     );
     document["spec"] = serde_json::from_str(&state.spec).unwrap_or_default();
     document

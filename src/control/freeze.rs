@@ -17,7 +17,7 @@ const PART_BYTES: usize = 96 * 1024;
 const DELETED: &str = "deleted";
 
 /// Each text has its length in front, so that no two lists have the same bytes.
-fn hash<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
+pub fn hash<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> String {
     let mut sum = Sha256::new();
     for text in texts {
         sum.update((text.as_ref().len() as u64).to_be_bytes());
@@ -41,18 +41,26 @@ pub fn spec_hash(state: Option<&DesiredState>) -> String {
         region,
         protect,
         orphan,
+        foreign,
     }) = state
     else {
         return DELETED.to_owned();
     };
     let [class, region] = [class, region].map(|text| text.as_deref().unwrap_or_default());
-    hash([
-        spec.as_str(),
-        provider,
-        class,
-        region,
-        &format!("{protect} {orphan}"),
-    ])
+    let mut more = vec![format!("{protect} {orphan}")];
+    if let Some(options) = foreign {
+        let drift = options.drift.map_or("", |class| class.as_str());
+        more.extend([
+            options.external_name.clone(),
+            format!("{} {drift}", options.disabled),
+        ]);
+        more.extend(options.ignore_fields.iter().cloned());
+    }
+    hash(
+        [spec.as_str(), provider, class, region]
+            .into_iter()
+            .chain(more.iter().map(String::as_str)),
+    )
 }
 
 fn change_hash(change: &PlannedChange) -> String {
@@ -70,7 +78,18 @@ fn change_hash(change: &PlannedChange) -> String {
 pub fn size(change: &PlannedChange) -> usize {
     let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
     let states = change.before.iter().chain(&change.after);
-    let states = states.map(|state| state.spec.len() + text(&state.class) + text(&state.region));
+    let states = states.map(|state| {
+        let names = state.foreign.iter().flat_map(|options| {
+            options
+                .ignore_fields
+                .iter()
+                .chain([&options.external_name, &state.provider])
+        });
+        state.spec.len()
+            + text(&state.class)
+            + text(&state.region)
+            + names.map(|name| name.len() + 2).sum::<usize>()
+    });
     states.sum::<usize>() + change.name.name.len() + 80 * (1 + change.pinned.len())
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! 1. Nothing is deleted, adopted or unpinned unless the request says so.
-//! 2. The order is that of dependency: tenants, queues, calendars, schedules; then deletions, backwards; policies last, so
+//! 2. The order is that of dependency: tenants and providers, queues, calendars, schedules; then deletions, backwards; policies last, so
 //!    that a plan is judged by the policies that it found.
 
 use std::collections::BTreeMap;
@@ -11,8 +11,7 @@ use crate::freeze::spec_hash;
 use punctual_base::ids::Revision;
 use punctual_base::limits;
 use punctual_model::control::{
-    ChangeAction, ChangeBase, DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName,
-    ResourceSpec,
+    ChangeAction, ChangeBase, DesiredState, PlannedChange, ResourceKind, ResourceName, ResourceSpec,
 };
 
 /// What somebody asks for.
@@ -29,6 +28,8 @@ pub struct Request {
     pub unpin: bool,
     /// What it replaces is pinned.
     pub is_rollback: bool,
+    /// It says nothing of the other resources of the collection.
+    pub is_partial: bool,
 }
 
 /// What is there.
@@ -68,9 +69,9 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
     let is_member =
         |row: &&ResourceSpec| row.collection == request.collection && row.held_until.is_none();
     let members = present.resources.values().filter(is_member);
-    let missing = members
-        .clone()
-        .filter(|row| !request.is_rollback && !request.wanted.contains_key(&row.name));
+    let missing = members.clone().filter(|row| {
+        !request.is_rollback && !request.is_partial && !request.wanted.contains_key(&row.name)
+    });
     // An empty or half-rendered directory, or that of another collection, looks like this.
     let (count, of) = (
         missing.clone().filter(|row| !row.desired.protect).count(),
@@ -115,6 +116,7 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
         .changes
         .sort_by_key(|change| match (change.name.kind, &change.after) {
             (ResourceKind::Policy, _) => (2, 0),
+            (ResourceKind::Provider, Some(_)) => (0, 0),
             (kind, None) => (1, u8::MAX - kind as u8),
             (kind, Some(_)) => (0, kind as u8),
         });
@@ -137,10 +139,14 @@ fn of_unmanaged(
             return Err(Objection::Unmanaged(change.name));
         }
         change.action = ChangeAction::Adopt;
-        change.base = ChangeBase::Unmanaged(*revision);
+        // A job at a provider has no revision.
+        if after.foreign.is_none() {
+            change.base = ChangeBase::Unmanaged(*revision);
+        }
         change.before = Some(DesiredState {
             spec: spec.clone(),
-            provider: NATIVE.to_owned(),
+            provider: after.provider.clone(),
+            foreign: after.foreign.clone(),
             ..DesiredState::default()
         });
     }

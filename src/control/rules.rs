@@ -372,6 +372,8 @@ fn commands(spec: &Value) -> Vec<String> {
         &payload[1],
         &payload["http"]["url"],
         &spec["http"]["url"],
+        &spec["sql"],
+        &spec["command"],
     ];
     texts
         .into_iter()

@@ -20,7 +20,7 @@ pub const NATIVE: &str = "native";
 /// Most changes of a [`PlanPart`], and so of one command.
 pub const PART_CHANGES: usize = 100;
 
-/// Written `Schedule/billing/close-day`. Sorts in the order of dependency.
+/// Written `Schedule/billing/close-day`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ResourceName {
     pub kind: ResourceKind,
@@ -90,6 +90,8 @@ pub struct DesiredState {
     pub protect: bool,
     /// A prune releases it instead of deleting it.
     pub orphan: bool,
+    /// `None` exactly at [`NATIVE`].
+    pub foreign: Option<crate::provider::ForeignOptions>,
 }
 
 /// Who did something, and when in log time.
@@ -128,6 +130,14 @@ pub struct ResourceSpec {
     pub pinned: Vec<String>,
 }
 
+impl ResourceSpec {
+    /// When the leader ends its hold. At a provider the operation of the deletion does that.
+    #[must_use]
+    pub fn swept_at(&self) -> Option<Timestamp> {
+        self.held_until.filter(|_| self.desired.foreign.is_none())
+    }
+}
+
 /// What a change was planned from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeBase {
@@ -152,6 +162,17 @@ pub struct PlannedChange {
     pub after: Option<DesiredState>,
     /// [`ResourceSpec::pinned`] afterwards.
     pub pinned: Vec<String>,
+}
+
+impl PlannedChange {
+    /// Whether it leaves the resource at a provider, or removes it from one.
+    #[must_use]
+    pub fn is_foreign(&self) -> bool {
+        self.after
+            .as_ref()
+            .or(self.before.as_ref())
+            .is_some_and(|state| state.foreign.is_some())
+    }
 }
 
 /// Neighbouring changes of one kind: one row, and one command.
@@ -305,6 +326,7 @@ pub struct PolicyRules {
     pub max_deletes: Option<u64>,
     pub max_percent: Option<u64>,
     pub approvers: Option<Approvers>,
+    pub max_in_flight: BTreeMap<String, u32>,
 }
 
 /// Opens at each occurrence of `cron`.

@@ -30,6 +30,7 @@ pub mod lease;
 pub mod notice;
 pub mod operation;
 pub mod policy;
+pub mod provider;
 pub mod queue;
 pub mod retention;
 pub mod rows;

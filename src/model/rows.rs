@@ -73,6 +73,10 @@ stored! {
     141, 1: crate::control::ResourceSpec;
     142, 1: crate::control::ChangePlan;
     143, 1: crate::control::PlanPart;
+    144, 1: crate::provider::ProviderInstance;
+    145, 1: crate::provider::Reconciliation;
+    146, 1: crate::provider::ExternalName;
+    147, 1: crate::provider::CallsInFlight;
     530, 1: crate::history::DeadGroup;
 }
 

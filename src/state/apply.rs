@@ -21,7 +21,7 @@ use punctual_model::command::{Batch, Command, Envelope, Idempotency};
     reason = "the table of commands names them all"
 )]
 use punctual_model::command::{
-    admin::*, control::*, executions::*, leases::*, operations::*, schedules::*,
+    admin::*, control::*, executions::*, leases::*, operations::*, provider::*, schedules::*,
 };
 use punctual_store::log::Position;
 use punctual_store::txn::Txn;

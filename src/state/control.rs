@@ -1,13 +1,17 @@
 //! The control plane: plans (`plans`), their steps and the end of holds (`resources`), and the guard of managed objects.
+//! Schedules that run elsewhere: `providers`, `foreign`, `reports`.
 //!
 //! Callers: [`crate::apply`], [`crate::operations`]; `api` and `leader` read through [`Registry`]. Invariants:
 //! 1. The definition of a managed object changes only by a step of a plan, or by force, which leaves a mark of drift.
 //! 2. Each step checks for itself all that gates it: hash, evaluation, approvals, and the base of each change.
 //!
-//! Tests: `reference::control`, and `api::tests::plans`.
+//! Tests: `reference::control`, and `api::tests::{plans, providers}`.
 
+mod foreign;
 mod plans;
+mod providers;
 mod registry;
+mod reports;
 mod resources;
 #[cfg(test)]
 mod tests;

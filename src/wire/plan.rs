@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{ChangeAction, Instant, Json, PlanStatus, PolicyFinding, ResourceKind, Span};
+use crate::{
+    ChangeAction, DriftClass, Instant, Json, PlanStatus, PolicyFinding, ResourceKind, Span,
+};
 
 /// What one object should be.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -17,9 +19,9 @@ pub struct Manifest {
     /// `tenant/name` for a schedule or a calendar.
     #[schema(required)]
     pub name: String,
-    /// The body of the object's `PUT`, or a `PolicySpec`.
+    /// The body of the object's `PUT`, a `PolicySpec`, a `ProviderSpec`, or a job in the form of its provider.
     pub spec: Json,
-    /// Where it runs. This version has only `native`, the default.
+    /// The `Provider` that runs a schedule; left out: `native`, this scheduler. Changing it moves the schedule.
     pub provider: Option<String>,
     /// A name by which policies select it, such as `prod`.
     pub class: Option<String>,
@@ -31,6 +33,15 @@ pub struct Manifest {
     pub orphan: Option<bool>,
     /// It is changed only if it has this version; 0: only if it is not managed yet.
     pub expected_version: Option<u64>,
+    /// At a provider: the job's name there; left out: one is made from `name`.
+    pub external_name: Option<String>,
+    /// At a provider: the job is there and disabled.
+    pub disabled: Option<bool>,
+    /// At a provider: what is done about drift. Left out: `approval` for a missing job and for classes that begin with `prod`,
+    /// otherwise `automatic`.
+    pub drift: Option<DriftClass>,
+    /// At a provider: members of `spec` in which a difference is no drift.
+    pub ignore_fields: Option<Vec<String>>,
 }
 
 /// Asks what has to change so that a collection is as its manifests say.
@@ -187,7 +198,7 @@ pub struct ResourceSpec {
     pub tenant: Option<String>,
     /// The collection that manages it.
     pub collection: String,
-    /// Its manifest, without defaults. `spec` is `null` for a schedule if the token does not see payloads.
+    /// Its manifest, without defaults. `spec` is `null` for a schedule or a provider if the token does not see payloads.
     pub desired_state: Manifest,
     /// Changes by plans, from 1.
     pub version: u64,

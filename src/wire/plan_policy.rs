@@ -55,7 +55,7 @@ pub struct PolicyRules {
     pub allowed_providers: Option<Vec<String>>,
     /// Globs, one of which the manifest's `name` must match.
     pub allowed_names: Option<Vec<String>>,
-    /// Globs, one of which `payload.shell`, `payload.argv` (joined by blanks) or `http.url` must match.
+    /// Globs, one of which `payload.shell`, `payload.argv` (joined by blanks), `http.url`, `sql` or `command` must match.
     pub allowed_commands: Option<Vec<String>>,
     /// Globs that none of these may match.
     pub denied_commands: Option<Vec<String>>,
@@ -71,6 +71,8 @@ pub struct PolicyRules {
     pub max_percent: Option<u64>,
     /// Who has to approve.
     pub approvers: Option<Approvers>,
+    /// Most concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`.
+    pub max_in_flight: Option<BTreeMap<String, u32>>,
 }
 
 /// A recurring time in which changes may be applied.

@@ -163,7 +163,9 @@ impl<'a> Decision<'a> {
         };
         match api.carry(self.call, &self.purpose, command.into()).await? {
             Ok(_) | Err(Refusal::Superseded) => Ok(()),
-            Err(Refusal::Control(_)) => self.refresh().await,
+            Err(Refusal::Control(refusal)) if !matches!(refusal, ControlRefusal::Busy(_)) => {
+                self.refresh().await
+            }
             Err(refusal) => Err(stopped(&first, seen, refusal.into())),
         }
     }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::policy;
+use super::{foreign, policy, provider};
 use crate::body;
 use crate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
 use crate::convert::rule::RuleContext;
@@ -141,6 +141,19 @@ impl Checker {
                 );
             }
         }
+        // Those of other providers are checked by the plan.
+        for (index, state) in all.values().filter(|(_, state)| state.foreign.is_some()) {
+            if let Some((_, provider)) =
+                all.get(&ResourceName::new(ResourceKind::Provider, &state.provider))
+                && let Err(error) = foreign::check_abilities(provider::kind_of(provider), state)
+            {
+                note_below(
+                    &mut issues,
+                    &list.index(*index).key("spec").pointer(),
+                    error,
+                );
+            }
+        }
         issues.finish().map(|()| all)
     }
 
@@ -158,24 +171,19 @@ impl Checker {
             );
             return None;
         };
-        if manifest
-            .provider
-            .as_deref()
-            .is_some_and(|provider| provider != NATIVE)
-        {
-            let detail = "this version has only the provider native; leave it out, and let a worker run the job";
-            issues.add(&at.key("provider"), "not_supported", detail);
-        }
+        let foreign = foreign::options(issues, at, manifest);
         for (field, text) in [("class", &manifest.class), ("region", &manifest.region)] {
             if let Some(text) = text {
                 check_name(issues, &at.key(field), text);
             }
         }
-        if kind == ResourceKind::Policy && manifest.orphan == Some(true) {
+        if matches!(kind, ResourceKind::Policy | ResourceKind::Provider)
+            && manifest.orphan == Some(true)
+        {
             issues.add(
                 &at.key("orphan"),
                 "invalid",
-                "a policy exists only as a manifest; leave it out",
+                "a policy or a provider exists only as a manifest; leave it out",
             );
         }
         let has_tenant = matches!(kind, ResourceKind::Schedule | ResourceKind::Calendar);
@@ -199,12 +207,16 @@ impl Checker {
             .spec
             .parse::<Value>()
             .map_err(|why| wrong("", "invalid", why.to_string()))
-            .and_then(|spec| self.canonical(&name, &spec));
+            .and_then(|spec| match foreign {
+                Some(_) => self.job(&spec),
+                None => self.canonical(&name, &spec),
+            });
         let state = DesiredState {
             spec: spec
                 .map_err(|error| note_below(issues, &at.key("spec").pointer(), error))
                 .ok()?,
-            provider: NATIVE.to_owned(),
+            provider: manifest.provider.as_deref().unwrap_or(NATIVE).to_owned(),
+            foreign,
             class: manifest.class.clone(),
             region: manifest.region.clone(),
             protect: manifest.protect.unwrap_or_default(),
@@ -262,6 +274,7 @@ impl Checker {
                 self.schedule(name, &text, !spec["rule"]["anchor"].is_null())?,
                 Value::Null,
             ),
+            ResourceKind::Provider => self.provider(&name.name, &text)?,
             ResourceKind::Policy => {
                 let spec: wire::PolicySpec = body::read(text.as_bytes())?;
                 policy::version(&At::Root, &name.name, spec.clone(), &self.zones)?;

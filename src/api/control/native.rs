@@ -78,7 +78,7 @@ pub(super) fn observe(
                 .and_then(|no| reader.almanac.versions(*no, id.as_str()).first());
             row.map(|row| (row.revision, value(&calendars::spec_out(&row.spec))))
         }
-        ResourceKind::Policy => None,
+        ResourceKind::Policy | ResourceKind::Provider => None,
     };
     found
         .map(|(revision, shown)| Ok((revision, checker.canonical(name, &shown?)?)))
@@ -114,11 +114,10 @@ impl Api {
     ) -> Result<Option<PlanItem>, Error> {
         // Apply compares the change's base.
         let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
-        match (
-            change.name.kind,
-            change.after.as_ref().map(|after| after.spec.as_str()),
-        ) {
-            _ if change.action == ChangeAction::Release => {}
+        let spec = change.after.as_ref().map(|after| after.spec.as_str());
+        match (change.name.kind, spec) {
+            _ if change.action == ChangeAction::Release || change.is_foreign() => {}
+            (ResourceKind::Provider, _) => return self.provider_item(call, change).map(Some),
             (ResourceKind::Schedule, _) => {
                 return Ok(self
                     .schedule_writes(call, change)?
@@ -204,12 +203,22 @@ impl Api {
                 })]),
             });
         };
+        // The target of a move waits for the cut.
+        let moves_here = change.before.iter().any(|before| before.foreign.is_some());
+        let pause = moves_here.then(|| {
+            ObjectWrite::Pause(PauseSchedule {
+                tenant: tenant.clone(),
+                id: id.clone(),
+                expect,
+                until: None,
+            })
+        });
         let mut put = None;
         // Otherwise the object is not touched: an adopted payload keeps its bytes, and what has completed stays so.
         if change
             .before
             .as_ref()
-            .is_none_or(|before| before.spec != after.spec)
+            .is_none_or(|before| moves_here || before.spec != after.spec)
         {
             let wanted = Put {
                 tenant,
@@ -227,7 +236,7 @@ impl Api {
         }
         let resume = self.resumption(call, change, present, put.as_ref())?;
         let put = put.map(|put| ObjectWrite::PutSchedule(Box::new(put)));
-        Ok(Some(put.into_iter().chain(resume).collect()))
+        Ok(Some(put.into_iter().chain(resume).chain(pause).collect()))
     }
 
     /// Ends the pause of a hold.

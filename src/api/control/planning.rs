@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::manifest::{Checker, check_name, note_below, wrong};
-use super::{native, person, shown};
+use super::{foreign, native, person, shown};
 use crate::Api;
 use crate::actions::{Purpose, ROUNDS, unexpected};
 use crate::call::Call;
@@ -15,7 +15,7 @@ use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use punctual_base::time::Millis;
 use punctual_control::freeze::{freeze, size};
-use punctual_control::plan::{Objection, Present, Request, plan};
+use punctual_control::plan::{Present, Request, plan};
 use punctual_model::command::Envelope;
 use punctual_model::command::control::{ControlRefusal, ForceWrite, PutPlan, PutPlanPart};
 use punctual_model::command::outcome::{Outcome, Refusal};
@@ -33,6 +33,8 @@ const PARTS_AT_ONCE: usize = 8;
 pub(crate) enum Source {
     Manifests(wire::CreatePlan),
     History(wire::CreateRollback),
+    /// What was observed of this resource.
+    Drift(String),
 }
 
 /// A checked [`Source`].
@@ -170,8 +172,12 @@ impl Asked {
                     .get(name)
                     .is_none_or(|row| row.drift.is_some())
             {
-                let found = native::observe(reader, checker, name, &wanted.spec)
-                    .map_err(|error| about(name, error))?;
+                let found = match wanted.foreign {
+                    Some(_) => foreign::observe(registry, name, wanted)?
+                        .map(|job| (Default::default(), job.spec)),
+                    None => native::observe(reader, checker, name, &wanted.spec)
+                        .map_err(|error| about(name, error))?,
+                };
                 present
                     .observed
                     .extend(found.map(|found| (name.clone(), found)));
@@ -221,40 +227,6 @@ fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Res
     Ok(())
 }
 
-fn refused(objection: Objection) -> Error {
-    let (code, detail) = match objection {
-        Objection::Foreign(name, owner) => (
-            Code::ManagedByManifest,
-            format!(
-                "{name} belongs to the collection {owner}; plan that one, or release it there with orphan and a prune"
-            ),
-        ),
-        Objection::Unmanaged(name) => (
-            Code::AlreadyExists,
-            format!("{name} exists and is not managed; take it over with adopt"),
-        ),
-        Objection::Version(name, version) => (
-            Code::BaseMoved,
-            format!(
-                "{name} has version {version}; look at its history, and update expected_version"
-            ),
-        ),
-        Objection::Pinned(name) => (
-            Code::Pinned,
-            format!(
-                "this change of {name} was rolled back; fix its manifest, or allow it with unpin"
-            ),
-        ),
-        Objection::MassPrune { missing, of } => (
-            Code::PruneGuard,
-            format!(
-                "the prune would remove {missing} of {of} resources; check the directory and the collection, or allow a mass prune"
-            ),
-        ),
-    };
-    Error::new(code, detail)
-}
-
 /// A plan that is not stored yet.
 struct Draft {
     put: PutPlan,
@@ -274,8 +246,20 @@ impl Api {
         let asked = match source {
             Source::Manifests(body) => Asked::of_manifests(body, &checker)?,
             Source::History(body) => Asked::of_history(body, registry)?,
+            Source::Drift(name) => Asked {
+                request: foreign::acceptance(registry, &checker, name)?,
+                source_ref: Some(format!("drift of {name}")),
+                ..Asked::default()
+            },
         };
-        let planned = plan(&asked.request, &asked.present(&reader, &checker)?).map_err(refused)?;
+        let mut planned =
+            plan(&asked.request, &asked.present(&reader, &checker)?).map_err(shown::refused)?;
+        let mut review = foreign::Review::default();
+        for change in &mut planned.changes {
+            review
+                .check(&reader, change)
+                .map_err(|error| asked.blame(&change.name, error))?;
+        }
         let (mut issues, at) = (Issues::default(), At::Root.key("manifests"));
         issues.length(&at, planned.changes.len(), &limits::MANIFESTS);
         issues.length(

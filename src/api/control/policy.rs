@@ -10,9 +10,10 @@ use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_control::rules::{self, Subject, Times};
+use punctual_control::steps::DIMENSIONS;
 use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
-    PolicyVersion, ResourceName,
+    PolicyVersion, ResourceName, ResourceSpec,
 };
 use punctual_state::control::Registry;
 use punctual_wire::{self as wire, limits};
@@ -24,7 +25,7 @@ fn list<T>(issues: &mut Issues, at: &At<'_>, items: Option<Vec<T>>) -> Vec<T> {
         .unwrap_or_default()
 }
 
-fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>) -> Vec<String> {
+pub(super) fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>) -> Vec<String> {
     let texts = list(issues, at, texts);
     for (index, text) in texts.iter().enumerate() {
         issues.length(&at.index(index), text.len(), &limits::GLOB_BYTES);
@@ -112,10 +113,29 @@ fn typed_rules(
         allowed_commands: globs(issues, &at.key("allowed_commands"), wire.allowed_commands),
         denied_commands: globs(issues, &at.key("denied_commands"), wire.denied_commands),
         windows,
+        max_in_flight: caps(
+            issues,
+            &at.key("max_in_flight"),
+            wire.max_in_flight.unwrap_or_default(),
+        ),
         approvers: wire
             .approvers
             .map(|wire| approvers(issues, &at.key("approvers"), wire)),
     }
+}
+
+fn caps(issues: &mut Issues, at: &At<'_>, caps: BTreeMap<String, u32>) -> BTreeMap<String, u32> {
+    for (dimension, max) in &caps {
+        issues.count(&at.key(dimension), *max, &limits::CALLS_IN_FLIGHT);
+        if !DIMENSIONS.contains(&dimension.as_str()) {
+            issues.add(
+                &at.key(dimension),
+                "invalid",
+                format!("must be one of {}", DIMENSIONS.join(", ")),
+            );
+        }
+    }
+    caps
 }
 
 fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approvers {
@@ -151,7 +171,7 @@ fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approve
     }
 }
 
-fn openings(window: &ChangeWindow, zones: &ZoneData) -> Result<Compiled, Error> {
+pub(super) fn openings(window: &ChangeWindow, zones: &ZoneData) -> Result<Compiled, Error> {
     let rule = RuleSpec {
         time_zone: window.time_zone.clone(),
         ..RuleSpec::new(When::Cron(window.cron.clone()))
@@ -172,12 +192,32 @@ struct Clockwork<'a> {
     intervals: BTreeMap<String, Option<Millis>>,
 }
 
+impl Clockwork<'_> {
+    fn shortest(&mut self, key: String, rule: &Compiled) -> Option<Millis> {
+        let next = |after: &Timestamp| rule.next(*after).map(|fire| fire.nominal);
+        *self.intervals.entry(key).or_insert_with(|| {
+            let times: Vec<_> = std::iter::successors(next(&self.checker.now.shown()), next)
+                .take(limits::PREVIEW_COUNT.longest())
+                .collect();
+            times
+                .iter()
+                .zip(times.iter().skip(1))
+                .map(|(one, next)| next.since(*one))
+                .min()
+        })
+    }
+}
+
 impl Times for Clockwork<'_> {
     fn shortest_interval(
         &mut self,
         name: &ResourceName,
         spec: &str,
     ) -> Result<Option<Millis>, String> {
+        if let Ok(Some(rule)) = self.checker.job_rule(spec, None) {
+            let job: serde_json::Value = serde_json::from_str(spec).unwrap_or_default();
+            return Ok(self.shortest(format!("{} {}", job["cron"], job["time_zone"]), &rule));
+        }
         let defined = self
             .checker
             .definition(name, spec)
@@ -189,17 +229,7 @@ impl Times for Clockwork<'_> {
             When::Cron(text) if text.contains(['H', 'h']) => name.to_string(),
             _ => format!("{rule:?}"),
         };
-        let next = |after: &Timestamp| defined.compiled.next(*after).map(|fire| fire.nominal);
-        Ok(*self.intervals.entry(key).or_insert_with(|| {
-            let times: Vec<_> = std::iter::successors(next(&self.checker.now.shown()), next)
-                .take(limits::PREVIEW_COUNT.longest())
-                .collect();
-            times
-                .iter()
-                .zip(times.iter().skip(1))
-                .map(|(one, next)| next.since(*one))
-                .min()
-        }))
+        Ok(self.shortest(key, &defined.compiled))
     }
 
     fn opening(
@@ -229,19 +259,29 @@ impl Checker {
             true => Vec::new(),
             false => registry.resources(Some(collection), None, usize::MAX)?,
         };
+        Ok(self.judge(state, collection, changes, &members))
+    }
+
+    pub(super) fn judge(
+        &self,
+        state: &ControlState,
+        collection: &str,
+        changes: &[PlannedChange],
+        members: &[ResourceSpec],
+    ) -> Evaluation {
         let subject = Subject {
             collection,
             changes,
-            members: &members,
+            members,
             now: self.now,
         };
-        Ok(rules::evaluate(
+        rules::evaluate(
             state,
             subject,
             &mut Clockwork {
                 checker: self,
                 intervals: BTreeMap::new(),
             },
-        ))
+        )
     }
 }

@@ -22,10 +22,10 @@ pub fn json_schema() -> Value {
     let reference = |name: &str| json!({"$ref": format!("#/definitions/{name}")});
     let mut by_kind = Vec::new();
     for kind in ResourceKind::ALL {
-        let name = if *kind == ResourceKind::Policy {
-            "PolicySpec"
-        } else {
-            kind.as_str()
+        let name = match kind {
+            ResourceKind::Policy => "PolicySpec",
+            ResourceKind::Provider => "ProviderSpec",
+            _ => kind.as_str(),
         };
         let Some(Value::Object(fields)) = all
             .get_mut(name)
@@ -37,7 +37,7 @@ pub fn json_schema() -> Value {
             *kind == ResourceKind::Policy || !SET_BY_SERVER.contains(&field.as_str())
         });
         by_kind.push(json!({
-            "if": {"properties": {"kind": {"const": kind}}, "required": ["kind"]},
+            "if": {"properties": {"kind": {"const": kind}, "provider": {"enum": ["native", null]}}, "required": ["kind"]},
             "then": {"properties": {"spec": reference(name)}},
         }));
     }

@@ -6,6 +6,7 @@ use crate::access::Rights;
 use crate::problem::{Code, Error};
 use punctual_base::time::Timestamp;
 use punctual_control::freeze::{size, spec_hash};
+use punctual_control::plan::Objection;
 use punctual_control::{document, gate};
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::control::{
@@ -16,7 +17,12 @@ use punctual_state::control::Registry;
 use punctual_wire::{self as wire, Json, limits};
 
 /// What the basic view of a schedule leaves out.
-const PAYLOADS: [&str; 3] = ["spec.payload", "spec.http", "spec.notify.http"];
+const PAYLOADS: [&str; 4] = [
+    "spec.breaker.notify.http",
+    "spec.payload",
+    "spec.http",
+    "spec.notify.http",
+];
 
 /// By its id or its hash.
 pub(crate) fn plan_row(registry: Registry<'_>, id: &str) -> Result<ChangePlan, Error> {
@@ -36,7 +42,7 @@ pub(crate) fn resource_row(registry: Registry<'_>, name: &str) -> Result<Resourc
         .ok_or_else(|| Error::new(Code::ResourceNotFound, detail))
 }
 
-fn attribution(signed: &Signed) -> wire::Attribution {
+pub(super) fn attribution(signed: &Signed) -> wire::Attribution {
     wire::Attribution {
         by: signed.by.clone(),
         at: signed.at.into(),
@@ -126,6 +132,40 @@ const fn code(status: PlanStatus) -> Code {
     }
 }
 
+pub(super) fn refused(objection: Objection) -> Error {
+    let (code, detail) = match objection {
+        Objection::Foreign(name, owner) => (
+            Code::ManagedByManifest,
+            format!(
+                "{name} belongs to the collection {owner}; plan that one, or release it there with orphan and a prune"
+            ),
+        ),
+        Objection::Unmanaged(name) => (
+            Code::AlreadyExists,
+            format!("{name} exists and is not managed; take it over with adopt"),
+        ),
+        Objection::Version(name, version) => (
+            Code::BaseMoved,
+            format!(
+                "{name} has version {version}; look at its history, and update expected_version"
+            ),
+        ),
+        Objection::Pinned(name) => (
+            Code::Pinned,
+            format!(
+                "this change of {name} was rolled back; fix its manifest, or allow it with unpin"
+            ),
+        ),
+        Objection::MassPrune { missing, of } => (
+            Code::PruneGuard,
+            format!(
+                "the prune would remove {missing} of {of} resources; check the directory and the collection, or allow a mass prune"
+            ),
+        ),
+    };
+    Error::new(code, detail)
+}
+
 /// Why a plan does not go on.
 pub(super) fn refusal(plan: &ChangePlan, now: Timestamp) -> Error {
     Error::new(code(gate::status(plan, now)), detail(plan, now))
@@ -158,6 +198,11 @@ impl From<ControlRefusal> for Error {
                 "policies kept changing while the plan was evaluated; try again",
             ),
             ControlRefusal::BaseMoved(name) => Self::new(Code::BaseMoved, moved(&name)),
+            ControlRefusal::Busy(why) => Self::new(Code::ResourceBusy, why),
+            ControlRefusal::NotAtProvider => Self::new(
+                Code::ResourceBusy,
+                "it is one of this scheduler's own objects; change its manifest, or apply that again",
+            ),
             ControlRefusal::OwnPlan => Self::new(
                 Code::ApprovalSelf,
                 "you are the author of the plan; somebody else has to approve it",
@@ -216,9 +261,18 @@ pub(crate) fn changes(
     changes: &[PlannedChange],
     max: usize,
 ) -> Vec<wire::PlanChange> {
-    let field = |(path, before, after): (String, Value, Value)| {
-        let hidden =
-            !rights.sees_payloads() && PAYLOADS.iter().any(|secret| path.starts_with(secret));
+    let field = |change: &PlannedChange, (path, before, after): (String, Value, Value)| {
+        // Of a job at a provider, anything but its times may be a secret.
+        let is_of_job = path.starts_with("spec.")
+            && path != "spec.cron"
+            && !path.starts_with("spec.rule.")
+            && change
+                .before
+                .iter()
+                .chain(&change.after)
+                .any(|side| side.foreign.is_some());
+        let hidden = !rights.sees_payloads()
+            && (is_of_job || PAYLOADS.iter().any(|secret| path.starts_with(secret)));
         let [before, after] = [before, after].map(|value| {
             Json::from_value(&value)
                 .ok()
@@ -244,14 +298,14 @@ pub(crate) fn changes(
         base_version: change.version,
         fields: document::difference(change.before.as_ref(), change.after.as_ref())
             .into_iter()
-            .map(field)
+            .map(|found| field(change, found))
             .collect(),
     });
     shown.collect()
 }
 
 pub(crate) fn resource(rights: &Rights, row: &ResourceSpec) -> wire::ResourceSpec {
-    let desired = &row.desired;
+    let (desired, options) = (&row.desired, row.desired.foreign.as_ref());
     wire::ResourceSpec {
         resource: row.name.to_string(),
         resource_id: row.resource_id.clone(),
@@ -260,7 +314,11 @@ pub(crate) fn resource(rights: &Rights, row: &ResourceSpec) -> wire::ResourceSpe
         desired_state: wire::Manifest {
             kind: Some(row.name.kind),
             name: row.name.name.clone(),
-            spec: match rights.sees_payloads() || row.name.kind != ResourceKind::Schedule {
+            spec: match rights.sees_payloads()
+                || !matches!(
+                    row.name.kind,
+                    ResourceKind::Schedule | ResourceKind::Provider
+                ) {
                 true => Json::from_stored(desired.spec.as_bytes()),
                 false => Json::null(),
             },
@@ -270,6 +328,12 @@ pub(crate) fn resource(rights: &Rights, row: &ResourceSpec) -> wire::ResourceSpe
             protect: Some(desired.protect),
             orphan: Some(desired.orphan),
             expected_version: None,
+            external_name: options.map(|options| options.external_name.clone()),
+            disabled: options.map(|options| options.disabled),
+            drift: options.and_then(|options| options.drift),
+            ignore_fields: options
+                .map(|options| options.ignore_fields.clone())
+                .filter(|fields| !fields.is_empty()),
         },
         version: row.version,
         spec_hash: spec_hash(Some(desired)),

@@ -15,6 +15,8 @@ pub const OBJECTS: &[&str] = &[
     "operation",
     "plan",
     "resource",
+    "step",
+    "move",
     "policy",
     "lease",
     "queue",
@@ -49,6 +51,10 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
                 Some((tenant, id)) => (Some(tenant), id),
                 None => (None, target),
             }
+        }
+        "resource" | "step" | "move" => {
+            let name = target.strip_prefix("Schedule/");
+            (name.and_then(|name| name.split('/').next()), target)
         }
         "tenant" => (Some(target), target),
         _ => (None, target),

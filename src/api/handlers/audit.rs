@@ -37,7 +37,7 @@ pub fn routes() -> Vec<Route> {
                 "object",
                 "string",
                 "Kind of the object: `schedule`, `execution`, `operation`, `lease`, `queue`, `tenant`, `key`, `kind`, `cluster`, \
-                 `settings`, `token`, `access` (what was denied); several with commas.",
+                 `plan`, `resource`, `step`, `move`, `policy`, `settings`, `token`, `access` (what was denied); several with commas.",
             )
             .param("id", "string", "Only objects of this name.")
             .param("since", "instant", "At or after it.")

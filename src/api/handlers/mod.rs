@@ -18,6 +18,7 @@ pub mod operations;
 mod overview;
 mod pauses;
 mod plans;
+mod providers;
 pub mod queues;
 mod resources;
 pub mod schedules;
@@ -52,6 +53,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Produce, operations::routes()));
     rows.extend(plans::routes());
     rows.extend(resources::routes());
+    rows.extend(providers::routes());
     rows.extend(explain::routes());
     rows.extend(needing(Right::Operate, calendars::routes()));
     rows.extend(tzdata::routes());

@@ -69,10 +69,12 @@ pub(super) fn routes() -> Vec<Route> {
     let mut rows = vec![
         plans(write("/v1/plans", "createPlan", handler!(create), "Computes the changes from a collection to its manifests, and what policies say of them."))
             .takes::<wire::CreatePlan>()
-            .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::PolicyMoved]),
+            .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved]),
         plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Makes a plan that goes back to earlier versions, and pins those that it replaces."))
             .takes::<wire::CreateRollback>()
-            .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::BaseMoved]),
+            .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
+        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Makes a plan by which the job as it is at its provider becomes the desired state."))
+            .refuses(&[Code::ResourceNotFound, Code::ResourceBusy]),
         read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
             .lists()
             .param("collection", "string", "Only of this collection.")
@@ -133,6 +135,7 @@ fn decisions() -> [Route; 3] {
             BaseMoved,
             ApprovalRequired,
             PolicyDenied,
+            Code::ResourceBusy,
         ]),
     ];
     rows.map(|row| {
@@ -153,6 +156,11 @@ async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &api.create_plan(&call, Source::History(call.body()?))
             .await?,
     )
+}
+
+async fn accept(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let source = Source::Drift(call.part("resource").to_owned());
+    created(&api.create_plan(&call, source).await?)
 }
 
 fn created(plan: &wire::Plan) -> Result<Reply, Error> {

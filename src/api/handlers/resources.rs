@@ -74,15 +74,24 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
+/// The kind's number stands in front of a name, so that names sort as their keys do.
+pub(super) fn sortable(name: &ResourceName) -> String {
+    format!("{}{name}", name.kind as u8)
+}
+
+pub(super) fn position(query: &ListQuery) -> Option<ResourceName> {
+    ResourceName::parse(
+        std::str::from_utf8(query.position.as_deref()?)
+            .ok()?
+            .get(1..)?,
+    )
+}
+
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        // The kind's number stands in front of a name, so that names sort as their keys do.
-        let after = query
-            .position
-            .as_deref()
-            .and_then(|name| ResourceName::parse(std::str::from_utf8(name).ok()?.get(1..)?));
+        let after = position(&query);
         let rows = Registry(view.as_ref()).resources(
             query.filter("collection"),
             after.as_ref(),
@@ -90,12 +99,8 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         )?;
         page_of(
             &query,
-            rows.iter().map(|row| {
-                (
-                    format!("{}{}", row.name.kind as u8, row.name),
-                    shown::resource(&call.rights, row),
-                )
-            }),
+            rows.iter()
+                .map(|row| (sortable(&row.name), shown::resource(&call.rights, row))),
         )
     })
     .await

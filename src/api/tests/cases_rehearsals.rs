@@ -220,6 +220,8 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
         route.method != "GET"
             && route.right() != Right::Read
             && route.id != "testPolicy"
+            // These need a provider: see `providers`.
+&& !["reportStep", "reportScan", "steerResource", "acceptDrift"].contains(&route.id)
             && !route.pattern.ends_with(":preview")
     };
     let dry = routes

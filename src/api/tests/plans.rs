@@ -164,7 +164,7 @@ async fn what_could_not_be_applied_is_refused_in_the_plan_with_its_place() {
         ("name", json!("default/a"), "name"),
         ("name", json!("nobody/b"), "spec"),
         ("name", json!("full/b"), "spec"),
-        ("provider", json!("pg-main"), "provider"),
+        ("provider", json!("PG"), "provider"),
         ("kind", Value::Null, "kind"),
     ] {
         let problem = admin

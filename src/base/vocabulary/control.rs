@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::words::{Values, words};
 
 words! {
-    /// What a manifest describes. A kind depends only on those before it.
+    /// What a manifest describes.
     enum ResourceKind = Schedule {
         /// Weight and quotas of a tenant.
         Tenant: "Tenant",
@@ -17,6 +17,8 @@ words! {
         Schedule: "Schedule",
         /// Rules for plans.
         Policy: "Policy",
+        /// Another system that runs schedules.
+        Provider: "Provider",
     }
 
     /// What a plan does to one resource.

@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::command::{Actor, Batch, Command, Envelope, Idempotency};
 #[allow(clippy::wildcard_imports, reason = "the table names them all")]
-use crate::command::{admin::*, control::*, executions::*, leases::*, operations::*, schedules::*};
+use crate::command::{
+    admin::*, control::*, executions::*, leases::*, operations::*, provider::*, schedules::*,
+};
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::record::{self, Format};
@@ -258,6 +260,9 @@ macro_rules! commands {
             143, 1: Control(ControlCommand::Step(StepPlan)), |c| 1 + 2 * c.items.len();
             144, 1: Control(ControlCommand::Force(ForceWrite)), |_| 1;
             145, 1: Admin(AdminCommand::EndHolds(EndHolds)), |c| 1 + 2 * c.names.len();
+            146, 1: Control(ControlCommand::ReportStep(ReportStep)), |_| 4;
+            147, 1: Control(ControlCommand::RecordScan(RecordScan)), |c| 2 + 2 * c.suspects.len() + c.unmanaged.len();
+            148, 1: Control(ControlCommand::Steer(SteerResource)), |_| 3;
             80, 1: Operation(OperationCommand::Create(CreateOperation)), |_| 1;
             81, 1: Operation(OperationCommand::Steer(SteerOperation)), |_| 1;
             82, 1: Operation(OperationCommand::Step(StepOperation)), |c| 1 + c.items.len();

@@ -3,11 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::Command;
-use crate::command::admin::{AdminCommand, DeleteQueue, PutQueue, PutTenant};
+use crate::command::admin::{AdminCommand, DeleteQueue, PutBrake, PutQueue, PutTenant};
+use crate::command::provider::{RecordScan, ReportStep, SteerResource};
 use crate::command::schedules::{
     DeleteSchedule, PauseSchedule, PutCalendar, PutSchedule, ResumeSchedule, ScheduleCommand,
 };
 use crate::control::{Evaluation, FrozenPlan, PlanPart, PolicyVersion, ResourceName};
+use crate::provider::ProviderSettings;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlCommand {
@@ -16,6 +18,9 @@ pub enum ControlCommand {
     Review(ReviewPlan),
     Step(StepPlan),
     Force(Box<ForceWrite>),
+    ReportStep(Box<ReportStep>),
+    RecordScan(Box<RecordScan>),
+    Steer(SteerResource),
 }
 
 /// Stores a plan; its parts follow. It takes over the approvals of one with the same hash that is neither begun nor ended.
@@ -71,6 +76,7 @@ pub struct PlanItem {
     pub writes: Vec<ObjectWrite>,
     /// Apply gives it its version.
     pub policy: Option<PolicyVersion>,
+    pub provider: Option<ProviderSettings>,
 }
 
 /// Edits an object although it is managed, and records that as drift.
@@ -120,6 +126,7 @@ writes! {
     Pause(PauseSchedule): Schedule(ScheduleCommand::Pause);
     Resume(ResumeSchedule): Schedule(ScheduleCommand::Resume);
     PutCalendar(PutCalendar): Schedule(ScheduleCommand::PutCalendar);
+    PutBrake(Box<PutBrake>): Admin(AdminCommand::PutBrake);
 }
 
 /// Why a command about a plan or a managed object changed nothing.
@@ -137,6 +144,9 @@ pub enum ControlRefusal {
     NoApprover,
     /// A tenant cannot be deleted while this resource of it is managed.
     TenantManaged(ResourceName),
+    /// What is under way at a provider does not allow it; says why, and what to do.
+    Busy(String),
+    NotAtProvider,
 }
 
 impl From<ControlRefusal> for super::outcome::Refusal {

@@ -79,6 +79,10 @@ impl Registry<'_> {
             let prefix = keys::resource(&ResourceName::new(kind, format_args!("{tenant}/")));
             found = found.or(self.names(&KeyRange::prefix(&prefix), 1, 1)?.pop());
         }
+        if tenant.as_str() == punctual_base::system::TENANT {
+            let prefix = keys::resource(&ResourceName::new(ResourceKind::Provider, ""));
+            found = found.or(self.names(&KeyRange::prefix(&prefix), 1, 1)?.pop());
+        }
         Ok(found)
     }
 
@@ -94,7 +98,7 @@ impl Registry<'_> {
         })
     }
 
-    fn scan<T>(
+    pub(super) fn scan<T>(
         self,
         range: &KeyRange,
         max: usize,
@@ -192,7 +196,7 @@ impl Registry<'_> {
             ResourceKind::Calendar => tenant.zip(name.calendar()).and_then(|(no, (_, id))| {
                 Some(state.almanac.versions(*no, id.as_str()).first()?.revision)
             }),
-            ResourceKind::Policy => None,
+            ResourceKind::Policy | ResourceKind::Provider => None,
         };
         Ok(revision.map_or(ChangeBase::Absent, ChangeBase::Unmanaged))
     }

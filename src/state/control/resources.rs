@@ -1,7 +1,7 @@
 //! What changes managed resources: the steps of plans, and the end of holds.
 
 use super::registry::earlier;
-use super::{Registry, plans, signed};
+use super::{Registry, foreign, plans, providers, signed};
 use crate::apply::{Apply, NO_TENANT, Verdict, body};
 use crate::context::Context;
 use crate::prefetch::Rows;
@@ -11,6 +11,7 @@ use crate::schedules;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, TenantNo};
 use punctual_base::limits;
+use punctual_base::time::Millis;
 use punctual_control::{gate, rules};
 use punctual_model::command::admin::DeleteQueue;
 use punctual_model::command::control::{ControlRefusal, EndHolds, PlanItem, StepPlan};
@@ -75,6 +76,9 @@ fn carry_out(
     {
         return Ok(Err(refusal));
     }
+    if let Some(refusal) = refusal_of_providers(context, change)? {
+        return Ok(Err(refusal));
+    }
     let is_held = change.action == ChangeAction::Delete;
     let paused_by_hold = is_held && fires(context, &change.name)?;
     for (place, write) in item.writes.iter().enumerate() {
@@ -90,24 +94,16 @@ fn carry_out(
     }
     let former = match former {
         Some(row) => keep(context, row)?,
-        None => {
-            state.resource_count += 1;
-            context.txn.put(
-                Family::Live,
-                keys::member(&plan.frozen.collection, &change.name),
-                Vec::new(),
-            );
-            ResourceSpec {
-                resource_id: format!("{}.{}", context.revision(), plan.applied),
-                ..ResourceSpec::default()
-            }
-        }
+        None => enrol(context, state, plan, &change.name),
     };
     let row = ResourceSpec {
         resource_id: former.resource_id,
         name: change.name.clone(),
         collection: plan.frozen.collection.clone(),
-        desired: change.after.clone().unwrap_or(former.desired),
+        desired: change
+            .after
+            .clone()
+            .unwrap_or_else(|| former.desired.clone()),
         version: former.version + 1,
         revision: context.revision(),
         plan: plan.frozen.hash.clone(),
@@ -118,16 +114,69 @@ fn carry_out(
         drift: former.drift.filter(|_| is_held),
         pinned: change.pinned.clone(),
     };
-    if let Some(until) = row.held_until {
+    if let Some(policy) = &item.policy {
+        put_policy(context, state, policy, row.version)?;
+    }
+    if let Some(settings) = &item.provider {
+        providers::put(context, &row.name.name, settings)?;
+    }
+    store(context, &row)?;
+    foreign::intend(context, &former.desired, &row, plan, change.action)?;
+    Ok(Ok(true))
+}
+
+fn store(context: &mut Context<'_>, row: &ResourceSpec) -> Result<(), Fault> {
+    if let Some(until) = row.swept_at() {
         context
             .txn
             .put(Family::Live, keys::hold(until, &row.name), Vec::new());
     }
-    if let Some(policy) = &item.policy {
-        put_policy(context, state, policy, row.version)?;
+    context.put(Family::Live, keys::resource(&row.name), row)
+}
+
+/// Counts a new resource, and answers its version 0.
+fn enrol(
+    context: &mut Context<'_>,
+    state: &mut ControlState,
+    plan: &ChangePlan,
+    name: &ResourceName,
+) -> ResourceSpec {
+    state.resource_count += 1;
+    context.txn.put(
+        Family::Live,
+        keys::member(&plan.frozen.collection, name),
+        Vec::new(),
+    );
+    ResourceSpec {
+        resource_id: format!("{}.{}", context.revision(), plan.applied),
+        ..ResourceSpec::default()
     }
-    context.put(Family::Live, keys::resource(&row.name), &row)?;
-    Ok(Ok(true))
+}
+
+fn refusal_of_providers(
+    context: &Context<'_>,
+    change: &PlannedChange,
+) -> Result<Option<Refusal>, Fault> {
+    let registry = Registry(&context.txn);
+    let why = match change
+        .after
+        .as_ref()
+        .filter(|after| after.foreign.is_some())
+    {
+        Some(_)
+            if change
+                .name
+                .tenant()
+                .is_none_or(|tenant| !context.state.tenant_numbers.contains_key(tenant)) =>
+        {
+            return Ok(Some(Refusal::TenantNotFound));
+        }
+        Some(after) if registry.provider(&after.provider)?.is_none() => {
+            Some("its provider was deleted; add a manifest of kind Provider".to_owned())
+        }
+        _ => registry.obstacle(context.state, change)?,
+    };
+    Ok(why.map(|why| ControlRefusal::Busy(why).into()))
 }
 
 /// Whether a resource may be added. A tenant that has one is not deleted, so the others need no check.
@@ -153,7 +202,7 @@ fn may_manage(memory: &Resident, state: &ControlState, name: &ResourceName) -> R
 }
 
 /// Makes `row` an earlier version.
-fn keep(context: &mut Context<'_>, row: ResourceSpec) -> Result<ResourceSpec, Fault> {
+pub(super) fn keep(context: &mut Context<'_>, row: ResourceSpec) -> Result<ResourceSpec, Fault> {
     context.put(Family::Live, keys::version(&row.name, row.version), &row)?;
     for dropped in earlier(row.version).start..earlier(row.version + 1).start {
         context.delete(Family::Live, keys::version(&row.name, dropped));
@@ -188,7 +237,7 @@ fn put_policy(
 }
 
 /// Removes every row of a resource. Its object is not touched; a policy has none, and ends.
-fn forget(
+pub(super) fn forget(
     context: &mut Context<'_>,
     state: &mut ControlState,
     row: &ResourceSpec,
@@ -203,6 +252,7 @@ fn forget(
     {
         context.delete(Family::Live, key);
     }
+    foreign::forget(context, name)?;
     state.resource_count = state.resource_count.saturating_sub(1);
     if name.kind == ResourceKind::Policy {
         state.policies.remove(&name.name);
@@ -241,7 +291,7 @@ fn deletion(name: &ResourceName) -> Option<Command> {
             }
             .into()
         }),
-        ResourceKind::Tenant | ResourceKind::Policy => None,
+        ResourceKind::Tenant | ResourceKind::Policy | ResourceKind::Provider => None,
     }
 }
 
@@ -256,10 +306,19 @@ impl Apply for EndHolds {
         let (mut state, mut done) = (Registry(&context.txn).state()?, 0);
         for name in self.names.iter().take(PART_CHANGES) {
             let is_over =
-                |row: &ResourceSpec| row.held_until.is_some_and(|until| until <= context.now);
+                |row: &ResourceSpec| row.swept_at().is_some_and(|until| until <= context.now);
             let Some(row) = Registry(&context.txn).resource(name)?.filter(is_over) else {
                 continue;
             };
+            if name.kind == ResourceKind::Provider && !providers::remove(context, &name.name)? {
+                context.delete(
+                    Family::Live,
+                    keys::hold(row.held_until.unwrap_or_default(), name),
+                );
+                let held_until = Some(context.now.plus(Millis::minutes(1)));
+                store(context, &ResourceSpec { held_until, ..row })?;
+                continue;
+            }
             let is_deleted = match deletion(name) {
                 // Somebody has resumed it, and so needs it.
                 Some(_) if fires(context, name)? => false,

@@ -124,6 +124,11 @@ impl Model {
             ControlCommand::Review(c) => self.review_plan(c),
             ControlCommand::Step(c) => self.step_plan(c),
             ControlCommand::Force(c) => self.force(&c.write.command()),
+            // Histories have no providers: `control::steps` has the model test of these.
+            ControlCommand::ReportStep(_) | ControlCommand::RecordScan(_) => {
+                Err(Refusal::Superseded)
+            }
+            ControlCommand::Steer(_) => Err(ControlRefusal::NotAtProvider.into()),
         }
     }
 

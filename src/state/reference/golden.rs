@@ -33,6 +33,7 @@ use punctual_model::history::{
 };
 use punctual_model::lease::Lease;
 use punctual_model::operation::Operation;
+use punctual_model::provider::{CallsInFlight, ExternalName, ProviderInstance, Reconciliation};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
 use punctual_model::rows::KINDS;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
@@ -101,7 +102,7 @@ macro_rules! with_stored {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
             Throttle
             FeedState FeedRow ChainPoint AuditLink DeletedTenant
-            ControlState ResourceSpec ChangePlan PlanPart
+            ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
             ChosenId UniqueHolder DeletedQueue Brake Token DeadGroup Operation)
     };
@@ -257,6 +258,22 @@ fn golden_files_are_written() {
             collect_commands(&batch, &mut commands);
         }
         collect_values(&store, &mut values);
+    }
+    // No history holds the rows of providers.
+    for (kind, version, _) in KINDS.iter().copied() {
+        for seed in 0..100 {
+            if values.lines.get(&kind).is_none_or(Vec::is_empty) {
+                let mut sampler = punctual_base::record::testing::Sampler::new(seed);
+                let bytes = with_stored!(kind, Row => value::encode::<Row>(&sampler.value().expect("a value")));
+                let (meaning, bytes) = reread(kind, &bytes.expect("encodes"));
+                values.add(Line {
+                    kind,
+                    version,
+                    bytes,
+                    meaning,
+                });
+            }
+        }
     }
     fs::create_dir_all(file("")).expect("a directory");
     let head = "# kind version hex meaning; written by `cargo test -p punctual-state golden -- --ignored`\n";

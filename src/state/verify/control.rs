@@ -3,12 +3,19 @@
 use super::{Check, row_name};
 use crate::control::Registry;
 use punctual_base::fault::Fault;
-use punctual_model::control::{ChangePlan, ControlState, PlanPart, ResourceSpec};
+use punctual_model::control::{
+    ChangePlan, ControlState, PlanPart, ResourceKind, ResourceName, ResourceSpec,
+};
+use punctual_model::provider::{CallsInFlight, ExternalName, ProviderInstance, Reconciliation};
 use punctual_store::keys::control as keys;
 use punctual_store::{Family, value};
 
 /// First bytes of their keys.
-pub(super) const TAGS: [u8; 7] = [
+pub(super) const TAGS: [u8; 11] = [
+    keys::PROVIDER,
+    keys::RECONCILIATION,
+    keys::EXTERNAL,
+    keys::FLIGHTS,
     keys::RESOURCE,
     keys::MEMBER,
     keys::VERSION,
@@ -34,7 +41,7 @@ impl Check<'_> {
         const COUNTED: &str = "managed resources";
         let registry = Registry(self.view);
         let entries = |row: &ResourceSpec| {
-            let hold = row.held_until.map(|until| keys::hold(until, &row.name));
+            let hold = row.swept_at().map(|until| keys::hold(until, &row.name));
             hold.into_iter()
                 .chain([keys::member(&row.collection, &row.name)])
         };
@@ -80,8 +87,39 @@ impl Check<'_> {
                     .is_some_and(|plan| key < keys::part(&id, plan.parts_stored).as_slice()))
             }
             // The singleton sorts behind the resources.
-            _ => Ok(value::decode::<ControlState>(bytes)?.resource_count
+            keys::STATE => Ok(value::decode::<ControlState>(bytes)?.resource_count
                 == self.report.checked.get(COUNTED).copied().unwrap_or(0)),
+            _ => is_linked_at_provider(registry, key, bytes),
         }
+    }
+}
+
+fn is_linked_at_provider(registry: Registry<'_>, key: &[u8], bytes: &[u8]) -> Result<bool, Fault> {
+    match key.first().copied().unwrap_or_default() {
+        keys::PROVIDER => {
+            let row: ProviderInstance = value::decode(bytes)?;
+            Ok(registry
+                .resource(&ResourceName::new(ResourceKind::Provider, row.name))?
+                .is_some())
+        }
+        keys::RECONCILIATION => {
+            let row: Reconciliation = value::decode(bytes)?;
+            let holder = registry
+                .external(&row.site.desired)?
+                .and_then(|entry| entry.resource);
+            let is_newest = |spec: ResourceSpec| {
+                spec.version == row.operation.resource_version && spec.desired == row.site.desired
+            };
+            Ok(holder.as_ref() == row.site.address().map(|_| &row.name)
+                && registry.resource(&row.name)?.is_some_and(is_newest))
+        }
+        keys::EXTERNAL => match value::decode::<ExternalName>(bytes)?.resource {
+            Some(name) => Ok(registry.reconciliation(&name)?.is_some_and(|row| {
+                row.addresses()
+                    .any(|(provider, name)| keys::external(provider, name) == key)
+            })),
+            None => Ok(true),
+        },
+        _ => value::decode::<CallsInFlight>(bytes).map(|_| true),
     }
 }

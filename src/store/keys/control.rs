@@ -15,6 +15,12 @@ pub const PART: u8 = b'p';
 pub const STATE: u8 = b'X';
 /// Pruned resources by the end of their hold.
 pub const HOLD: u8 = b'x';
+pub const PROVIDER: u8 = b'Y';
+pub const RECONCILIATION: u8 = b'y';
+/// Names of jobs by provider.
+pub const EXTERNAL: u8 = b'j';
+/// The whole key of the calls in flight.
+pub const FLIGHTS: u8 = b'J';
 /// Bytes in front of the resource in the key of a hold.
 pub const HOLD_PREFIX_LEN: usize = 10;
 
@@ -82,4 +88,19 @@ pub fn hold(until: Timestamp, name: &ResourceName) -> Vec<u8> {
     let mut prefix = holds_from(until);
     prefix.push(u8::MAX - name.kind as u8);
     named(&prefix, name)
+}
+
+#[must_use]
+pub fn provider(name: &str) -> Vec<u8> {
+    [&[PROVIDER], name.as_bytes()].concat()
+}
+
+#[must_use]
+pub fn reconciliation(name: &ResourceName) -> Vec<u8> {
+    named(&[RECONCILIATION], name)
+}
+
+#[must_use]
+pub fn external(provider: &str, name: &str) -> Vec<u8> {
+    [&[EXTERNAL], provider.as_bytes(), &[0], name.as_bytes()].concat()
 }

@@ -2,8 +2,11 @@
 
 use super::{Dice, Model, put_queue, put_tenant, schedules};
 use crate::reference::control::edited;
+use punctual_base::ids::{ExecutionId, WorkerId};
 use punctual_base::time::Millis;
 use punctual_model::command::control::*;
+use punctual_model::command::leases::LeaseRef;
+use punctual_model::command::provider::*;
 use punctual_model::command::{Batch, Command, Envelope};
 use punctual_model::control::*;
 
@@ -21,8 +24,49 @@ pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
     let mut batch = super::batch(model, dice);
     if model.cluster.office_term > 0 && !dice.once_in(6) {
         batch.commands = vec![Envelope::leader(command(model, dice))];
+        if model.now.millis() % 5 == 0 {
+            batch
+                .commands
+                .extend(without_provider().map(Envelope::leader));
+        }
     }
     batch
+}
+
+/// They must change nothing.
+fn without_provider() -> [Command; 3] {
+    let lease = LeaseRef {
+        execution: ExecutionId::new("e1").expect("a name"),
+        attempt: 1,
+        fencing_token: 1,
+    };
+    let by = ProviderLease {
+        provider: "pg".into(),
+        worker: WorkerId::new("w1").expect("a name"),
+        lease,
+    };
+    let resource = ResourceName::new(ResourceKind::Schedule, "default/s1");
+    [
+        ReportStep {
+            by: by.clone(),
+            resource: resource.clone(),
+            seen: StepObservation::default(),
+            aid: StepAid::default(),
+        }
+        .into(),
+        RecordScan {
+            by,
+            suspects: vec![resource.clone()],
+            unmanaged: vec![("job".into(), None)],
+            end: Some(ScanEnd::Complete(1)),
+        }
+        .into(),
+        SteerResource {
+            resource,
+            ..SteerResource::default()
+        }
+        .into(),
+    ]
 }
 
 fn command(model: &Model, dice: &mut Dice) -> Command {
@@ -183,5 +227,6 @@ fn item(model: &Model, change: &PlannedChange, dice: &mut Dice) -> PlanItem {
             .take(2)
             .collect(),
         policy: (change.name.kind == ResourceKind::Policy).then_some(policy),
+        provider: None,
     }
 }

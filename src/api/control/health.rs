@@ -1,0 +1,419 @@
+//! The health of resources and providers, towards answers.
+//!
+//! Invariant: none of it is stored. It follows from the rows and the time, so a dead worker makes things stale without a timer.
+
+use std::ops::ControlFlow;
+
+use super::shown::{self, attribution};
+use crate::Api;
+use crate::access::Rights;
+use crate::problem::Error;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_control::freeze::spec_hash;
+use punctual_control::{drift, gate, steps};
+use punctual_model::brake::{Brake, BrakeScope, BrakeState};
+use punctual_model::control::{
+    Evaluation, PlanStatus, PlannedChange, ResourceName, ResourceSpec, RuleEffect, plan_id,
+};
+use punctual_model::provider::{
+    BlockedBy, DriftClass, DriftKind, ProviderInstance, QuarantineCause, Reconciliation,
+    StepPurpose, StepStatus,
+};
+use punctual_state::reader::Reader;
+use punctual_wire::{self as wire, SyncState, limits, system};
+
+/// Who looks at which state, and when.
+pub(crate) struct Onlooker<'a> {
+    pub(crate) reader: &'a Reader<'a>,
+    pub(crate) rights: &'a Rights,
+    pub(crate) now: Timestamp,
+}
+
+impl Onlooker<'_> {
+    fn is_fresh(&self, provider: &ProviderInstance, at: Timestamp) -> bool {
+        self.now.since(at).0 <= 3 * provider.settings.scan_every.0
+    }
+
+    pub(crate) fn provider(&self, row: &ProviderInstance) -> wire::ProviderInstance {
+        let (name, reader) = (&row.name, self.reader);
+        let queue = reader
+            .queue_numbers
+            .get(system::queue(name).as_str())
+            .and_then(|no| reader.queues.get(no));
+        let breaker = queue
+            .and_then(|queue| reader.brakes.get(&BrakeScope::Queue(queue.id.clone())))
+            .map(Brake::state);
+        let paused = queue.is_some_and(|queue| queue.paused.is_some());
+        let stale = row.scan_error.is_some()
+            || !self.is_fresh(row, row.watermark.unwrap_or(row.created_at));
+        let action = match &row.scan_error {
+            _ if paused => Some(format!(
+                "provider {name} is paused: run `punctual provider resume {name}`"
+            )),
+            Some(why) => Some(format!(
+                "check provider {name}, whose last scan was incomplete: {why}"
+            )),
+            None if breaker == Some(BrakeState::Engaged) => Some(format!(
+                "most calls to provider {name} fail: check it and its connection"
+            )),
+            None if stale || row.watermark.is_none() => Some(format!(
+                "no worker has scanned provider {name} lately: start `punctual provider run`"
+            )),
+            None => None,
+        };
+        wire::ProviderInstance {
+            name: name.clone(),
+            kind: row.settings.kind,
+            queue: system::queue(name),
+            breaker,
+            paused,
+            watermark: row.watermark.map(Into::into),
+            stale,
+            scan_error: row.scan_error.clone(),
+            unmanaged: row.unmanaged,
+            sent_total: row.sent_total,
+            throttled_total: row.throttled_total,
+            resolved_total: row.resolved_total,
+            resolved_total_ms: row.resolved_total_ms,
+            action,
+        }
+    }
+
+    fn operation(
+        &self,
+        spec: &ResourceSpec,
+        row: &Reconciliation,
+        provider: &wire::ProviderInstance,
+    ) -> wire::ResourceOperation {
+        let operation = &row.operation;
+        let blocked = match provider.breaker {
+            _ if operation.ended.is_some() => None,
+            _ if provider.paused => Some(BlockedBy::Paused),
+            Some(BrakeState::Engaged) => Some(BlockedBy::Breaker),
+            _ => operation.blocked,
+        };
+        let is_live = |token| {
+            row.execution.iter().any(|id| {
+                self.reader
+                    .leases_on(id)
+                    .any(|lease| lease.fencing_token == token)
+            })
+        };
+        let status = operation.ended.unwrap_or(match &row.may_have_applied {
+            Some(sent) if is_live(sent.lease) && self.now < sent.settled_at => StepStatus::Sending,
+            Some(_) => StepStatus::Unknown,
+            None if blocked.is_some() || row.quarantine.is_some() => StepStatus::Blocked,
+            None => StepStatus::Queued,
+        });
+        wire::ResourceOperation {
+            operation_id: format!("{}.{}", spec.resource_id, operation.number),
+            plan_id: plan_id(&spec.plan).to_owned(),
+            purpose: operation.purpose,
+            resource_version: operation.resource_version,
+            prior_version: operation.prior_version,
+            policy_version: operation.evaluation.policy_version,
+            request_hash: operation.request_hash.clone(),
+            steps: operation.steps.clone(),
+            step: operation.step + 1,
+            attempt: operation.attempt,
+            status,
+            blocked,
+            may_have_applied: row.may_have_applied.is_some(),
+            execution_id: row.execution.as_ref().map(ToString::to_string),
+            created_at: operation.created_at.into(),
+            next_at: (operation.ended.is_none() && self.now < operation.due_at)
+                .then(|| operation.due_at.into()),
+            last_error: row
+                .checkpoint
+                .last_error
+                .clone()
+                .filter(|_| self.rights.sees_payloads()),
+            approvals: operation.approvals.iter().map(attribution).collect(),
+            approvals_missing: steps::approvals_missing(operation),
+            source: operation.source.clone(),
+            cut_at: operation.cut_at.map(wire::Instant),
+            missed: operation.missed,
+        }
+    }
+
+    fn drift(&self, row: &Reconciliation) -> Option<wire::Drift> {
+        let ((kind, class, since), mut seen) = (row.drift?, row.site.desired.clone());
+        if let Some((job, options)) = row.checkpoint.observed.as_ref().zip(seen.foreign.as_mut()) {
+            (seen.spec, options.disabled) = (job.spec.clone(), !job.enabled);
+        }
+        let change = PlannedChange {
+            before: Some(row.site.desired.clone()),
+            after: Some(seen),
+            ..PlannedChange::default()
+        };
+        let fields = shown::changes(self.rights, &[change], 1)
+            .pop()
+            .unwrap_or_default()
+            .fields;
+        Some(wire::Drift {
+            kind,
+            class,
+            since: since.into(),
+            fields,
+        })
+    }
+
+    pub(crate) fn health(&self, spec: &ResourceSpec) -> Result<wire::ResourceHealth, Error> {
+        let (registry, mut health) = (self.reader.registry(), of_own(spec));
+        let Some(row) = registry.reconciliation(&spec.name)? else {
+            return Ok(health);
+        };
+        let provider = registry
+            .provider(row.watched().unwrap_or_default().0)?
+            .unwrap_or_default();
+        let (shown, checkpoint) = (self.provider(&provider), &row.checkpoint);
+        let operation = self.operation(spec, &row, &shown);
+        if let Some((_, name)) = row.site.address().or(row.watched()) {
+            // A scan vouches for what it had no doubt about.
+            let seen_at = checkpoint
+                .updated_at
+                .max(provider.watermark.filter(|_| row.execution.is_none()));
+            health.fresh = seen_at.is_some_and(|at| self.is_fresh(&provider, at));
+            health.observed = Some(wire::ReconciliationCheckpoint {
+                external_name: name.to_owned(),
+                observed_version: checkpoint.observed_version,
+                observed_hash: checkpoint.observed.as_ref().map(drift::observed_hash),
+                updated_at: seen_at.map(Into::into),
+                adapter_version: checkpoint.adapter_version.clone(),
+            });
+            let is_scanned = operation.status == StepStatus::Succeeded
+                && row.operation.blocked.is_none()
+                && !shown.stale;
+            health.sync = sync(&row, operation.status, health.fresh || is_scanned);
+            health.action = advice(&row, &operation)
+                .or(shown.action.filter(|_| health.sync != SyncState::InSync));
+            (health.drift, health.quarantine) = (self.drift(&row), row.quarantine);
+            health.paused_until = row
+                .paused_until
+                .filter(|until| self.now < *until)
+                .map(Into::into);
+            health.flaps = drift::flaps(&row, self.now).len() as u64;
+        }
+        Ok(wire::ResourceHealth {
+            operation: Some(operation),
+            ..health
+        })
+    }
+
+    /// Visits the resources behind `after`, with a page of them in memory.
+    pub(crate) fn walk(
+        &self,
+        collection: Option<&str>,
+        mut after: Option<ResourceName>,
+        mut visit: impl FnMut(&ResourceSpec, wire::ResourceHealth) -> Result<ControlFlow<()>, Error>,
+    ) -> Result<(), Error> {
+        loop {
+            let mut page = self.reader.registry().resources(
+                collection,
+                after.as_ref(),
+                limits::PAGE_SIZE.longest(),
+            )?;
+            for spec in &page {
+                if visit(spec, self.health(spec)?)?.is_break() {
+                    return Ok(());
+                }
+            }
+            let Some(last) = page.pop() else {
+                return Ok(());
+            };
+            after = Some(last.name);
+        }
+    }
+}
+
+/// As one of this scheduler's own objects.
+fn of_own(spec: &ResourceSpec) -> wire::ResourceHealth {
+    let forced = spec.drift.as_ref();
+    wire::ResourceHealth {
+        resource: spec.name.to_string(),
+        collection: spec.collection.clone(),
+        provider: spec.desired.provider.clone(),
+        version: spec.version,
+        spec_hash: spec_hash(Some(&spec.desired)),
+        updated: attribution(&spec.updated),
+        sync: match (spec.held_until, forced) {
+            (Some(_), _) => SyncState::Deleting,
+            (None, Some(_)) => SyncState::Drifted,
+            (None, None) => SyncState::InSync,
+        },
+        fresh: true,
+        drift: forced.map(|edit| wire::Drift { since: edit.at.into(), ..wire::Drift::default() }),
+        action: forced.map(|edit| format!("{} edited it by force: apply the collection {} to undo that, or change its manifest", edit.by, spec.collection)),
+        ..wire::ResourceHealth::default()
+    }
+}
+
+fn sync(row: &Reconciliation, status: StepStatus, is_fresh: bool) -> SyncState {
+    match (status, row.drift) {
+        _ if row.quarantine.is_some() => SyncState::Quarantined,
+        (StepStatus::Failed | StepStatus::Cancelled, _) => SyncState::Failed,
+        (StepStatus::Unknown, _) => SyncState::Unknown,
+        _ if row.operation.purpose == StepPurpose::Delete => SyncState::Deleting,
+        (StepStatus::Queued | StepStatus::Blocked | StepStatus::Sending, _) => SyncState::Pending,
+        (_, Some((DriftKind::Missing, ..))) => SyncState::Missing,
+        (_, Some((DriftKind::Duplicate, ..))) => SyncState::Duplicate,
+        (_, Some(_)) => SyncState::Drifted,
+        (_, None) if is_fresh => SyncState::InSync,
+        (_, None) => SyncState::Stale,
+    }
+}
+
+fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<String> {
+    let (provider, _) = row.watched()?;
+    if let Some(cause) = row.quarantine {
+        return Some(match cause {
+            QuarantineCause::Conflict => format!(
+                "its job at {provider} belongs to somebody else: take it over with `punctual quarantine resolve`, or prune it"
+            ),
+            QuarantineCause::Flapping => format!(
+                "something keeps changing it at {provider}: stop that and run `punctual quarantine resolve`, or `punctual drift accept`"
+            ),
+            QuarantineCause::Unresolved => format!(
+                "a call to {provider} may have taken effect: look there, then run `punctual quarantine resolve` or `punctual resource abandon`"
+            ),
+            QuarantineCause::Drift => format!(
+                "it was changed at {provider}: find out why, then run `punctual quarantine resolve` or `punctual drift accept`"
+            ),
+        });
+    }
+    let finding = row
+        .operation
+        .evaluation
+        .findings
+        .first()
+        .cloned()
+        .unwrap_or_default();
+    Some(
+        match (
+            operation.status,
+            operation.blocked.or(row.operation.blocked),
+            row.drift,
+        ) {
+            (StepStatus::Failed, ..) => format!(
+                "its step failed at {provider}: read the last error, then change the manifest or run `punctual drift fix`"
+            ),
+            (StepStatus::Cancelled, ..) => format!(
+                "its operation was abandoned: look at {provider}, then run `punctual drift fix` or prune it"
+            ),
+            (_, Some(BlockedBy::Connection), _) => {
+                format!("provider {provider} cannot be read: check the connection of its worker")
+            }
+            (_, Some(BlockedBy::Approval), _) => {
+                "a newer policy asks for approval: run `punctual resource approve`, or roll it back"
+                    .to_owned()
+            }
+            (_, Some(BlockedBy::PolicyRecheck | BlockedBy::Window), _)
+                if !finding.policy.is_empty() =>
+            {
+                format!(
+                    "policy {} holds it back ({}): wait, or change the manifest or the policy",
+                    finding.policy, finding.detail
+                )
+            }
+            _ if row.operation.blocked == Some(BlockedBy::Paused) => {
+                "it is paused: run `punctual resource resume`".to_owned()
+            }
+            (StepStatus::Succeeded, _, Some((kind, DriftClass::Approval, _))) => match kind {
+                DriftKind::Missing => format!(
+                    "its job at {provider} is gone: create it again with `punctual drift fix`, or prune it"
+                ),
+                DriftKind::Duplicate => {
+                    format!("another job at {provider} has the same name: delete that one there")
+                }
+                _ => format!(
+                    "it was changed at {provider}: run `punctual drift fix` or `punctual drift accept`"
+                ),
+            },
+            _ if operation.missed > 0 => format!(
+                "{} due times passed during its move: run them by hand if they are needed",
+                operation.missed
+            ),
+            _ => return None,
+        },
+    )
+}
+
+fn count_denial(summary: &mut wire::ControlSummary, evaluation: &Evaluation) {
+    if let Some(finding) = evaluation
+        .findings
+        .first()
+        .filter(|_| gate::says(evaluation, RuleEffect::Deny))
+    {
+        *summary.denials.entry(finding.rule.clone()).or_default() += 1;
+    }
+}
+
+impl Api {
+    /// Reads every resource and plan: call it away from the async threads.
+    pub(crate) fn control_summary(&self) -> Result<wire::ControlSummary, Error> {
+        let (now, copy) = (self.leader.now(), self.replica.rehearsal()?);
+        let reader = copy.read();
+        let (onlooker, registry) = (
+            Onlooker {
+                reader: &reader,
+                rights: &Rights::everything(),
+                now,
+            },
+            reader.registry(),
+        );
+        let mut summary = wire::ControlSummary {
+            resources: SyncState::ALL
+                .iter()
+                .map(|state| (state.as_str().to_owned(), 0))
+                .collect(),
+            providers: registry
+                .providers()?
+                .iter()
+                .map(|row| onlooker.provider(row))
+                .collect(),
+            ..wire::ControlSummary::default()
+        };
+        let age = |oldest: &mut u64, since: Timestamp| *oldest = now.since(since).0.max(*oldest);
+        onlooker.walk(None, None, |spec, health| {
+            *summary
+                .resources
+                .entry(health.sync.as_str().to_owned())
+                .or_default() += 1;
+            if let Some(drift) = health
+                .drift
+                .filter(|drift| drift.class != DriftClass::Ignore)
+            {
+                age(&mut summary.drift_age_ms, drift.since.0.logged());
+            }
+            if health.sync != SyncState::InSync
+                && let Some(row) = registry
+                    .reconciliation(&spec.name)?
+                    .filter(|row| row.step().is_some() && row.operation.due_at <= now)
+            {
+                summary.backlog += 1;
+                age(&mut summary.backlog_age_ms, row.operation.due_at);
+                age(
+                    &mut summary.unknown_age_ms,
+                    row.may_have_applied.map_or(now, |sent| sent.at),
+                );
+                count_denial(&mut summary, &row.operation.evaluation);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        for plan in registry.plans()? {
+            // Planning again keeps the author's time, and renews the expiry.
+            let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
+            match gate::status(&plan, now) {
+                PlanStatus::AwaitingApproval => {
+                    summary.awaiting_approval += 1;
+                    age(&mut summary.approval_age_ms, plan.author.at);
+                }
+                PlanStatus::Denied if now.since(planned_at) < Millis::hours(1) => {
+                    count_denial(&mut summary, &plan.evaluation)
+                }
+                _ => {}
+            }
+        }
+        Ok(summary)
+    }
+}

@@ -1,0 +1,366 @@
+//! The state machine of a resource at providers: here what plans and people ask of it, in `attempt` what workers report.
+//!
+//! Callers: `state::control`. Invariants, which `tests` holds against random interleavings:
+//! 1. A call is allowed only for the newest version, under the present policies, and within every cap.
+//! 2. At most one call is unresolved. Only an observation resolves it, or an operator who abandons the operation.
+//! 3. Each distinct call has a higher fence than all before it; a repeat has the same fence and token.
+//! 4. A move enables one side only after the other was seen disabled. Its undo is the move in the other direction.
+
+mod attempt;
+mod caps;
+mod sending;
+#[cfg(test)]
+mod tests;
+
+pub use attempt::{Attempt, Next, cut_after};
+pub use caps::DIMENSIONS;
+
+use crate::{drift, gate};
+use punctual_base::limits;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::control::ControlRefusal;
+use punctual_model::command::provider::SteerResource;
+use punctual_model::control::{ChangeAction, ChangePlan, Evaluation, ResourceSpec, Signed};
+use punctual_model::provider::StepKind::{
+    CreateTarget, Delete, DeleteSource, Disable, DisableSource, EnableTarget, Put, Soak,
+    VerifyTarget,
+};
+use punctual_model::provider::{
+    DriftClass, DriftKind, JobSite, ObservedJob, QuarantineCause, Reconciliation, ResourceAction,
+    ResourceOperation, StepKind, StepPurpose, StepStatus,
+};
+
+const MOVE: [StepKind; 6] = [
+    CreateTarget,
+    VerifyTarget,
+    DisableSource,
+    EnableTarget,
+    Soak,
+    DeleteSource,
+];
+
+/// One resource during one command.
+pub struct Machine<'a> {
+    pub row: &'a mut Reconciliation,
+    pub now: Timestamp,
+    /// Grows with the log.
+    pub token: u64,
+    /// Action and text of audit records. Never quotes a definition or a provider.
+    pub evidence: Vec<(&'static str, String)>,
+}
+
+/// Enough of it for the gate.
+fn brief(mut evaluation: Evaluation) -> Evaluation {
+    evaluation.findings.retain(|finding| !finding.is_shadow);
+    evaluation.findings.dedup_by_key(|finding| finding.effect);
+    evaluation
+}
+
+/// Its plan may be forgotten, so an operation keeps what approvals are judged by.
+fn as_plan(operation: &ResourceOperation) -> ChangePlan {
+    ChangePlan {
+        author: Signed {
+            by: operation.author.clone(),
+            ..Signed::default()
+        },
+        evaluation: operation.evaluation.clone(),
+        approvals: operation.approvals.clone(),
+        ..ChangePlan::default()
+    }
+}
+
+/// Approvals do not expire while an operation waits for a provider, and what was there before needs none.
+#[must_use]
+pub fn approvals_missing(operation: &ResourceOperation) -> u32 {
+    if operation.prior_version == operation.resource_version
+        || operation.purpose == StepPurpose::Undo
+    {
+        return 0;
+    }
+    let plan = as_plan(operation);
+    plan.evaluation
+        .required
+        .values()
+        .map(|approvers| gate::missing(&plan, approvers, operation.created_at))
+        .max()
+        .unwrap_or(0)
+}
+
+impl<'a> Machine<'a> {
+    pub const fn new(row: &'a mut Reconciliation, now: Timestamp, token: u64) -> Self {
+        Self {
+            row,
+            now,
+            token,
+            evidence: Vec::new(),
+        }
+    }
+
+    fn note(&mut self, action: &'static str, text: &str) {
+        let operation = &self.row.operation;
+        let step = self.row.step().map_or("ended", StepKind::as_str);
+        let text = format!(
+            "{text}; operation {}, version {}, {step}, attempt {}",
+            operation.number, operation.resource_version, operation.attempt
+        );
+        self.evidence.push((action, text));
+    }
+
+    /// Replaces the operation by one that leads to `spec`, which `plan` has just written.
+    pub fn intend(
+        &mut self,
+        spec: &ResourceSpec,
+        plan: &ChangePlan,
+        action: ChangeAction,
+        soak: Millis,
+    ) {
+        if self.row.operation.number > 0 && self.row.step().is_some() {
+            self.note("step.superseded", "a newer version takes its place");
+        }
+        let row = &mut *self.row;
+        let (purpose, steps, pause): (_, &[StepKind], _) =
+            if row.site.desired.provider != spec.desired.provider {
+                row.source = Some(std::mem::take(&mut row.site));
+                (StepPurpose::Move, &MOVE, soak)
+            } else if action == ChangeAction::Delete {
+                (StepPurpose::Delete, &[Disable, Delete], plan.frozen.hold)
+            } else {
+                (StepPurpose::Apply, &[Put], Millis::ZERO)
+            };
+        row.site.desired = spec.desired.clone();
+        row.site.takes_over |= action == ChangeAction::Adopt;
+        (row.drift, row.repairs) = (None, Vec::new());
+        row.quarantine = row
+            .quarantine
+            .filter(|cause| *cause == QuarantineCause::Unresolved);
+        row.operation = ResourceOperation {
+            resource_version: spec.version,
+            action,
+            evaluation: brief(plan.evaluation.clone()),
+            author: plan.author.by.clone(),
+            approvals: plan.approvals.clone(),
+            pause,
+            fence: row.operation.fence,
+            ..ResourceOperation::default()
+        };
+        self.begin(purpose, steps);
+    }
+
+    fn begin(&mut self, purpose: StepPurpose, steps: &[StepKind]) {
+        self.enter(0);
+        let operation = &mut self.row.operation;
+        (operation.purpose, operation.steps) = (purpose, steps.to_vec());
+        (operation.number, operation.created_at) = (operation.fence, self.now);
+        operation.prior_version = self.row.checkpoint.observed_version;
+        operation.source = self
+            .row
+            .source
+            .as_ref()
+            .map(|site| site.desired.provider.clone());
+        operation.wants_undo = false;
+        if operation.source.is_none() {
+            (operation.cut_at, operation.missed) = (None, 0);
+        }
+    }
+
+    /// The next call is a new one.
+    fn raise_fence(&mut self) {
+        let operation = &mut self.row.operation;
+        operation.fence = self.token.max(operation.fence.saturating_add(1));
+        operation.token_at = None;
+    }
+
+    fn enter(&mut self, step: u32) {
+        self.raise_fence();
+        let operation = &mut self.row.operation;
+        (operation.step, operation.attempt, operation.setbacks) = (step, 0, 0);
+        (operation.sent_at, operation.blocked, operation.ended) = (None, None, None);
+        operation.due_at = self.now;
+    }
+
+    /// The present step is done, as `how` says.
+    pub fn advance(&mut self, how: &str) {
+        self.note("step.verified", how);
+        if let (Some(EnableTarget), Some(cut)) = (self.row.step(), self.row.operation.cut_at) {
+            let missed = self.row.operation.missed;
+            self.note(
+                "move.cut",
+                &format!(
+                    "due times after {cut} belong to {}, {missed} missed",
+                    self.row.site.desired.provider
+                ),
+            );
+        }
+        let row = &mut *self.row;
+        row.checkpoint.verified_at = self.now;
+        if row.operation.purpose != StepPurpose::Undo {
+            row.checkpoint.last_error = None;
+        }
+        let next = row.operation.step + 1;
+        let Some(step) = row.operation.steps.get(next as usize).copied() else {
+            (row.operation.ended, row.operation.blocked) = (Some(StepStatus::Succeeded), None);
+            row.checkpoint.observed_version = row.operation.resource_version;
+            (row.source, row.drift) = (None, None);
+            return;
+        };
+        self.enter(next);
+        let operation = &mut self.row.operation;
+        match step {
+            _ if operation.wants_undo => self.undo("an operator asked for it"),
+            Soak => operation.due_at = self.now.plus(operation.pause),
+            Delete => operation.due_at = operation.created_at.plus(operation.pause).max(self.now),
+            _ => {}
+        }
+    }
+
+    /// Turns a move round, as a new version. No call is unresolved.
+    pub fn undo(&mut self, why: &str) {
+        self.note("move.undo", why);
+        let row = &mut *self.row;
+        // Also by a call that is still on its way.
+        let is_on = row.site.fenced > 0
+            && row
+                .checkpoint
+                .observed
+                .as_ref()
+                .is_none_or(|job| job.enabled || job.fence < Some(row.site.fenced));
+        let steps: &[StepKind] = match MOVE.get(row.operation.step as usize) {
+            Some(CreateTarget | VerifyTarget) => &[DeleteSource],
+            Some(DisableSource) => &[EnableTarget, DeleteSource],
+            Some(EnableTarget) if !is_on => &[EnableTarget, DeleteSource],
+            _ => &[DisableSource, EnableTarget, DeleteSource],
+        };
+        if let Some(source) = &mut row.source {
+            std::mem::swap(source, &mut row.site);
+        }
+        row.operation.keeps_cut = row.step() == Some(EnableTarget);
+        row.operation.resource_version += 1;
+        self.begin(StepPurpose::Undo, steps);
+    }
+
+    fn quarantine(&mut self, cause: QuarantineCause) {
+        if self.row.quarantine.replace(cause) != Some(cause) {
+            self.note("resource.quarantine", cause.as_str());
+        }
+    }
+
+    /// Whether `job`, at the site of the present step, is somebody else's.
+    fn is_foreign(&self, job: Option<&ObservedJob>) -> bool {
+        let site = self.row.subject();
+        !site.takes_over
+            && job.is_some_and(|job| {
+                job.owner
+                    .as_ref()
+                    .map_or(!site.is_ours, |owner| *owner != self.row.owner)
+            })
+    }
+
+    /// Judges what is observed while no operation is open.
+    fn compare(&mut self, job: Option<&ObservedJob>) {
+        if self.is_foreign(job) {
+            return self.quarantine(QuarantineCause::Conflict);
+        }
+        let JobSite { desired, .. } = &self.row.site;
+        let twin = job
+            .filter(|job| job.duplicate)
+            .map(|_| DriftKind::Duplicate);
+        let former = self.row.drift.take();
+        let Some(kind) = drift::difference(desired, drift::is_enabled(desired), job).or(twin)
+        else {
+            return;
+        };
+        let class = drift::class(desired, kind);
+        self.row.drift = Some((kind, class, former.map_or(self.now, |(.., since)| since)));
+        if former != self.row.drift {
+            self.note(
+                "resource.drift",
+                &format!("{}, class {}", kind.as_str(), class.as_str()),
+            );
+        }
+        self.row.repairs = drift::flaps(self.row, self.now);
+        match class {
+            _ if self.row.quarantine.is_some() => {}
+            DriftClass::Automatic if self.row.repairs.len() >= limits::FLAPS.longest() => {
+                self.quarantine(QuarantineCause::Flapping)
+            }
+            DriftClass::Automatic => {
+                self.row.repairs.push(self.now);
+                self.begin(StepPurpose::Repair, &[Put]);
+            }
+            DriftClass::Quarantine => self.quarantine(QuarantineCause::Drift),
+            DriftClass::Approval | DriftClass::Ignore => {}
+        }
+    }
+
+    /// Repairs drift, or gives the present step a fresh start.
+    pub fn repair(&mut self) {
+        if self.row.quarantine.take() == Some(QuarantineCause::Conflict) {
+            self.row.subject_mut().takes_over = true;
+        }
+        self.row.repairs.clear();
+        let ResourceOperation {
+            ended,
+            step,
+            due_at,
+            sent_at,
+            ..
+        } = self.row.operation;
+        match ended {
+            None | Some(StepStatus::Failed) => {
+                self.enter(step);
+                (self.row.operation.due_at, self.row.operation.sent_at) = (due_at, sent_at);
+            }
+            Some(_) => self.begin(StepPurpose::Repair, &[Put]),
+        }
+    }
+
+    /// # Errors
+    /// The action does not fit; nothing has changed then.
+    pub fn steer(&mut self, command: &SteerResource) -> Result<(), ControlRefusal> {
+        let row = &mut *self.row;
+        let unfit = |why: &str| Err(ControlRefusal::Busy(why.to_owned()));
+        match command.action {
+            ResourceAction::Reconcile => {}
+            ResourceAction::Repair => self.repair(),
+            ResourceAction::Pause => row.paused_until = Some(command.until),
+            ResourceAction::Resume => row.paused_until = None,
+            ResourceAction::Approve if approvals_missing(&row.operation) == 0 => {
+                return unfit(
+                    "no operation of it waits for approval; drift is approved with repair",
+                );
+            }
+            ResourceAction::Approve => {
+                gate::may_approve(&as_plan(&row.operation), &command.by)?;
+                let approvals = &mut row.operation.approvals;
+                approvals.retain(|approval| approval.by != command.by);
+                approvals.push(Signed {
+                    by: command.by.clone(),
+                    at: self.now,
+                    reason: None,
+                });
+                approvals.drain(..approvals.len().saturating_sub(limits::APPROVALS.longest()));
+            }
+            ResourceAction::Undo
+                if row.source.is_none() || row.operation.purpose != StepPurpose::Move =>
+            {
+                return unfit("no move of it is under way; roll a finished one back");
+            }
+            ResourceAction::Undo => {
+                (row.quarantine, row.operation.wants_undo) = (None, true);
+                if row.may_have_applied.is_none() {
+                    self.undo("an operator asked for it");
+                }
+            }
+            ResourceAction::Abandon if row.operation.ended == Some(StepStatus::Succeeded) => {
+                return unfit(
+                    "its operation has succeeded; to stop managing it, set orphan and prune it",
+                );
+            }
+            ResourceAction::Abandon => {
+                (row.operation.ended, row.operation.blocked) = (Some(StepStatus::Cancelled), None);
+                (row.may_have_applied, row.source, row.quarantine) = (None, None, None);
+            }
+        }
+        Ok(())
+    }
+}

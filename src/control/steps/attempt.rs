@@ -1,0 +1,427 @@
+//! What follows from a worker's report. In order: the answer to its call, what the observation resolves, whether the step is
+//! done, and the gates in front of the next call.
+
+use super::Machine;
+use crate::drift;
+use crate::freeze::hash;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::provider::{StepAid, StepObservation};
+use punctual_model::control::ControlState;
+use punctual_model::provider::StepKind::{
+    CreateTarget, Delete, DeleteSource, Disable, DisableSource, EnableTarget, Put, Soak,
+    VerifyTarget,
+};
+use punctual_model::provider::{
+    BlockedBy, CallsInFlight, ObservedJob, ProviderInstance, QuarantineCause, SendOutcome,
+    SentMutation, StepKind, StepPurpose, StepStatus,
+};
+
+/// Only so many setbacks of a step count for the provider's brake: one bad resource does not engage it.
+const BLAMED: u32 = 3;
+/// A write that arrives and does not help is given up after so many.
+const FRUITLESS: u32 = 3;
+/// How far a provider's clock is believed to differ from ours.
+const SKEW: Millis = Millis::minutes(1);
+const AT_ONCE: Next = Next::Wait(Millis(1));
+
+/// A report, and what it is judged by.
+pub struct Attempt<'a> {
+    pub seen: &'a StepObservation,
+    pub aid: &'a StepAid,
+    /// Fencing token of its lease, which is live.
+    pub lease: u64,
+    /// The observation is no older.
+    pub leased_at: Timestamp,
+    /// Now, in calendar time.
+    pub clock: Timestamp,
+    pub policies: &'a ControlState,
+    pub provider: &'a mut ProviderInstance,
+    pub flights: &'a mut CallsInFlight,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// The worker makes the call that is on record.
+    Send,
+    /// The caller does what the step asks of this scheduler's own schedule, and advances.
+    Native,
+    /// The execution has done its part.
+    Done,
+    Wait(Millis),
+    /// As `Wait`, and counted against the provider.
+    Retry(Millis),
+    /// The execution becomes a dead letter.
+    Dead,
+}
+
+/// A run that began after the cut moves it: that due time was the source's.
+#[must_use]
+pub fn cut_after(
+    cut: Option<Timestamp>,
+    source: Option<&ObservedJob>,
+    clock: Timestamp,
+) -> Option<Timestamp> {
+    let run = source
+        .and_then(|job| job.last_run_at)
+        .filter(|at| *at <= clock.plus(SKEW));
+    cut.map(|cut| cut.max(run.unwrap_or(cut)))
+}
+
+pub(super) fn digest(job: Option<&ObservedJob>) -> String {
+    job.map_or("absent".to_owned(), drift::observed_hash)
+}
+
+const fn is_refusal(outcome: Option<SendOutcome>) -> bool {
+    matches!(
+        outcome,
+        Some(SendOutcome::Rejected | SendOutcome::Throttled | SendOutcome::Superseded)
+    )
+}
+
+impl Machine<'_> {
+    pub fn report(&mut self, attempt: &mut Attempt<'_>) -> Next {
+        let (seen, job) = (attempt.seen, attempt.seen.job.as_ref());
+        self.row.operation.blocked = None;
+        self.hear(attempt);
+        let is_native = self.row.subject().address().is_none();
+        // With the source seen disabled, an outage there must not keep the schedule from running here.
+        if seen.error.is_some() && !(is_native && self.row.step() == Some(EnableTarget)) {
+            return self.unreadable(attempt);
+        }
+        let arrived = match self.resolve(attempt) {
+            Ok(arrived) => arrived,
+            Err(next) => return next,
+        };
+        let Some(step) = self.row.step() else {
+            return self.check(attempt);
+        };
+        self.remember(attempt);
+        self.row.operation.keeps_cut &= job.is_none_or(|job| !job.enabled);
+        if self.row.quarantine.is_some() {
+            return Next::Done;
+        }
+        if self.now < self.row.operation.due_at {
+            return Next::Wait(self.row.operation.due_at.since(self.now));
+        }
+        if attempt.aid.fence != self.row.operation.fence {
+            return AT_ONCE;
+        }
+        if is_native {
+            return self.native(attempt, step);
+        }
+        if self.is_reached(step, job, arrived.as_ref()) {
+            return self.reach(attempt, step, arrived.as_ref());
+        }
+        if self.row.operation.wants_undo {
+            self.undo("an operator asked for it");
+            return Next::Done;
+        }
+        if matches!(step, VerifyTarget | Soak) {
+            return self
+                .unsettled(attempt)
+                .unwrap_or_else(|| self.fail("the new job is not as desired"));
+        }
+        if self.is_foreign(job) {
+            self.quarantine(QuarantineCause::Conflict);
+            return Next::Done;
+        }
+        if arrived.is_some_and(|sent| sent.fence == self.row.operation.fence) {
+            if self.row.operation.attempt >= FRUITLESS {
+                return self.fail(
+                    "the provider accepts the job, and then shows another or will not run it",
+                );
+            }
+            // A repeat of the token would be answered without being carried out.
+            self.raise_fence();
+        }
+        match seen.outcome {
+            // One call for each lease: the queue's rate is the provider's.
+            Some(_) => AT_ONCE,
+            None => self
+                .gates(attempt, step)
+                .unwrap_or_else(|| self.send(attempt, step)),
+        }
+    }
+
+    fn hear(&mut self, attempt: &mut Attempt<'_>) {
+        let (seen, lease) = (attempt.seen, attempt.lease);
+        let own = self
+            .row
+            .may_have_applied
+            .as_mut()
+            .filter(|sent| sent.lease == lease);
+        let (Some(sent), Some(outcome)) = (own, seen.outcome) else {
+            return;
+        };
+        sent.outcome = Some(outcome);
+        let request = seen.request_id.as_deref().unwrap_or("unnamed");
+        let text = format!(
+            "{}, token {}, request {request}, answer {}",
+            outcome.as_str(),
+            sent.token,
+            hash(&seen.detail)
+        );
+        self.note("step.sent", &text);
+        if outcome != SendOutcome::Unknown {
+            attempt.flights.calls.remove(&self.row.owner);
+        }
+        if outcome != SendOutcome::Applied {
+            self.row.checkpoint.last_error.clone_from(&seen.detail);
+        }
+        attempt.provider.throttled_total += u64::from(outcome == SendOutcome::Throttled);
+    }
+
+    /// From a quarter of a second to half a minute.
+    fn back_off(&mut self) -> Millis {
+        let setbacks = self.row.operation.setbacks;
+        self.row.operation.setbacks = setbacks.saturating_add(1);
+        Millis(250 << setbacks.min(7))
+    }
+
+    fn blame(&mut self) -> Next {
+        match self.row.operation.setbacks < BLAMED {
+            true => Next::Retry(self.back_off()),
+            false => Next::Wait(self.back_off()),
+        }
+    }
+
+    pub(super) fn block(&mut self, by: BlockedBy, wait: Option<Millis>) -> Next {
+        self.row.operation.blocked = Some(by);
+        Next::Wait(wait.unwrap_or_else(|| self.back_off()))
+    }
+
+    fn unreadable(&mut self, attempt: &Attempt<'_>) -> Next {
+        self.row
+            .checkpoint
+            .last_error
+            .clone_from(&attempt.seen.error);
+        self.row.operation.blocked = Some(BlockedBy::Connection);
+        let budget = attempt.provider.settings.unknown_budget;
+        if self
+            .row
+            .may_have_applied
+            .as_ref()
+            .is_some_and(|sent| !is_refusal(sent.outcome) && self.now.since(sent.at) >= budget)
+        {
+            self.quarantine(QuarantineCause::Unresolved);
+            return Next::Done;
+        }
+        self.blame()
+    }
+
+    /// Answers the call that the observation shows to have arrived, if there is one; an error ends the attempt.
+    fn resolve(&mut self, attempt: &mut Attempt<'_>) -> Result<Option<SentMutation>, Next> {
+        let (Some(sent), job) = (self.row.may_have_applied.clone(), attempt.seen.job.as_ref())
+        else {
+            return Ok(None);
+        };
+        let (is_settled, is_confirmed) = (
+            attempt.leased_at >= sent.settled_at,
+            sent.outcome == Some(SendOutcome::Applied),
+        );
+        let has_arrived = match (&sent.job, job) {
+            _ if is_refusal(sent.outcome) => false,
+            _ if is_confirmed && is_settled => true,
+            (Some((spec, enabled)), Some(job)) => job
+                .fence
+                .map_or(job.spec == *spec && job.enabled == *enabled, |fence| {
+                    fence == sent.fence
+                }),
+            // A stale read may be older than the job.
+            (None, None) => is_confirmed || is_settled,
+            _ => false,
+        };
+        if !has_arrived && !is_settled && !is_refusal(sent.outcome) {
+            let wait = sent
+                .settled_at
+                .since(self.now)
+                .min(attempt.provider.settings.settle.max(Millis(250)));
+            return Err(match attempt.seen.outcome {
+                Some(SendOutcome::Unknown) if self.row.operation.attempt <= BLAMED => {
+                    Next::Retry(wait)
+                }
+                _ => Next::Wait(wait.max(Millis(1))),
+            });
+        }
+        self.row.may_have_applied = None;
+        attempt.flights.calls.remove(&self.row.owner);
+        if !is_confirmed && !is_refusal(sent.outcome) {
+            attempt.provider.resolved_total += 1;
+            attempt.provider.resolved_total_ms += self.now.since(sent.at).0;
+        }
+        if has_arrived {
+            self.row.subject_mut().is_ours = true;
+            return Ok(Some(sent));
+        }
+        self.note(
+            "step.unapplied",
+            &format!(
+                "no effect observed, token {}, after {}",
+                sent.token,
+                digest(job)
+            ),
+        );
+        if is_refusal(sent.outcome) {
+            self.row.subject_mut().fenced = sent.fenced_before;
+        }
+        match sent
+            .outcome
+            .filter(|_| sent.fence == self.row.operation.fence)
+        {
+            Some(SendOutcome::Rejected) => Err(self.fail("the provider rejected the call")),
+            Some(SendOutcome::Superseded) => {
+                self.quarantine(QuarantineCause::Conflict);
+                Err(Next::Done)
+            }
+            Some(SendOutcome::Throttled) => {
+                let operation = &mut self.row.operation;
+                operation.attempt = operation.attempt.saturating_sub(1);
+                operation.token_at = operation.token_at.filter(|_| operation.attempt > 0);
+                Err(self.block(BlockedBy::Limit, attempt.seen.retry_after))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn remember(&mut self, attempt: &Attempt<'_>) {
+        if self.row.watched() == self.row.site.address() {
+            let checkpoint = &mut self.row.checkpoint;
+            checkpoint.observed.clone_from(&attempt.seen.job);
+            checkpoint
+                .adapter_version
+                .clone_from(&attempt.seen.adapter_version);
+            checkpoint.updated_at = Some(self.now);
+        }
+    }
+
+    /// Waits if the observation may be older than the last step.
+    fn unsettled(&self, attempt: &Attempt<'_>) -> Option<Next> {
+        let from = self
+            .row
+            .checkpoint
+            .verified_at
+            .plus(attempt.provider.settings.settle);
+        (attempt.leased_at < from).then(|| Next::Wait(from.since(self.now).max(Millis(1))))
+    }
+
+    fn check(&mut self, attempt: &Attempt<'_>) -> Next {
+        if let Some(next) = self.unsettled(attempt) {
+            return next;
+        }
+        self.remember(attempt);
+        if self.row.operation.ended == Some(StepStatus::Succeeded) {
+            (self.row.operation.setbacks, self.row.checkpoint.last_error) = (0, None);
+            self.compare(attempt.seen.job.as_ref());
+        }
+        Next::Done
+    }
+
+    /// Whether the job is enabled after `step`; `None`: it is gone.
+    pub(super) fn goal(&self, step: StepKind) -> Option<bool> {
+        match step {
+            Put | EnableTarget | Soak => Some(drift::is_enabled(&self.row.site.desired)),
+            Disable | CreateTarget | VerifyTarget | DisableSource => Some(false),
+            Delete | DeleteSource => None,
+        }
+    }
+
+    fn is_reached(
+        &self,
+        step: StepKind,
+        job: Option<&ObservedJob>,
+        arrived: Option<&SentMutation>,
+    ) -> bool {
+        let site = self.row.subject();
+        match (self.goal(step), job) {
+            _ if self.is_foreign(job) => matches!(step, Disable | Delete | DeleteSource),
+            (None, None) => site.fenced == 0 || arrived.is_some_and(|sent| sent.job.is_none()),
+            (None, Some(_)) => false,
+            (Some(_), None) => step == Disable && !site.is_ours,
+            (Some(enabled), Some(found)) => {
+                // Below the fence of an earlier call, that one could still overwrite it.
+                found.fence.is_none_or(|fence| fence >= site.fenced)
+                    && (arrived.is_some() || !site.takes_over)
+                    && drift::difference(&site.desired, enabled, job).is_none()
+            }
+        }
+    }
+
+    fn reach(
+        &mut self,
+        attempt: &Attempt<'_>,
+        step: StepKind,
+        arrived: Option<&SentMutation>,
+    ) -> Next {
+        let (job, clock) = (attempt.seen.job.as_ref(), attempt.clock);
+        self.row.subject_mut().takes_over &= job.is_none();
+        let operation = &mut self.row.operation;
+        match (step, job) {
+            (DisableSource, Some(job)) if !operation.keeps_cut => {
+                let sent_at = operation.sent_at.unwrap_or(clock);
+                let stopped = job
+                    .changed_at
+                    .filter(|at| (sent_at.minus(SKEW)..=clock.plus(SKEW)).contains(at))
+                    .unwrap_or(clock);
+                // A history tells exactly what has run since the call.
+                let cut = job.last_run_at.map_or(stopped, |_| stopped.min(sent_at));
+                operation.cut_at = cut_after(Some(cut), Some(job), clock);
+            }
+            (DisableSource, _) => operation.cut_at = cut_after(operation.cut_at, job, clock),
+            (EnableTarget, _) if attempt.aid.resume.is_some() => return Next::Native,
+            (EnableTarget, _) => {
+                operation.missed = operation.missed.saturating_add(attempt.aid.missed)
+            }
+            _ => {}
+        }
+        let how = match arrived.map(|sent| sent.outcome) {
+            Some(Some(SendOutcome::Applied)) => "effect observed",
+            Some(_) => "answer lost, effect observed",
+            None => "already as desired",
+        };
+        self.advance(&format!("{how}, after {}", digest(job)));
+        if step == Put {
+            self.compare(job);
+        }
+        Next::Done
+    }
+
+    /// The worker has observed the other side of the move.
+    fn native(&mut self, attempt: &Attempt<'_>, step: StepKind) -> Next {
+        let (job, place) = (attempt.seen.job.as_ref(), self.row.operation.step);
+        if step == EnableTarget && place > 0 {
+            // A run that began just before the source was disabled has to show in its history.
+            let is_close = attempt
+                .aid
+                .resume
+                .as_ref()
+                .is_some_and(|resume| !resume.steps.is_empty());
+            let is_on = job.is_some_and(|job| job.enabled);
+            if let Some(next) = self.unsettled(attempt).filter(|_| is_close || is_on) {
+                return next;
+            }
+            if is_on {
+                self.enter(place - 1);
+                return Next::Done;
+            }
+        }
+        if step == EnableTarget {
+            self.row.operation.cut_at = cut_after(self.row.operation.cut_at, job, attempt.clock);
+        }
+        self.gates(attempt, step).unwrap_or(Next::Native)
+    }
+
+    pub(super) fn fail(&mut self, why: &str) -> Next {
+        self.note("step.failed", why);
+        self.row
+            .checkpoint
+            .last_error
+            .get_or_insert_with(|| why.to_owned());
+        if self.row.operation.purpose == StepPurpose::Move && self.row.step() != Some(DeleteSource)
+        {
+            self.undo(why);
+            return Next::Done;
+        }
+        self.row.operation.ended = Some(StepStatus::Failed);
+        Next::Dead
+    }
+}

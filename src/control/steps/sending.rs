@@ -1,0 +1,137 @@
+//! The gates in front of a call, and the record that it may have been made.
+
+use super::attempt::digest;
+use super::{Attempt, Machine, Next, approvals_missing, brief, caps};
+use crate::freeze::hash;
+use crate::gate;
+use punctual_base::limits;
+use punctual_base::time::Millis;
+use punctual_model::control::RuleEffect;
+use punctual_model::provider::{BlockedBy, QuarantineCause, SentMutation, StepKind, StepPurpose};
+
+impl Machine<'_> {
+    pub(super) fn gates(&mut self, attempt: &Attempt<'_>, step: StepKind) -> Option<Next> {
+        if let Some(until) = self.row.paused_until.filter(|until| self.now < *until) {
+            return Some(self.block(BlockedBy::Paused, Some(until.since(self.now))));
+        }
+        if !gate::is_current(&self.row.operation.evaluation, attempt.policies, self.now) {
+            let Some(fresh) = attempt
+                .aid
+                .evaluation
+                .as_ref()
+                .filter(|fresh| gate::is_current(fresh, attempt.policies, self.now))
+            else {
+                return Some(self.block(BlockedBy::PolicyRecheck, None));
+            };
+            let fresh = brief(fresh.clone());
+            let verdict = fresh.findings.first().map_or("allow".to_owned(), |found| {
+                format!(
+                    "{} by rule {} of {}",
+                    found.effect.as_str(),
+                    found.rule,
+                    found.policy
+                )
+            });
+            self.note(
+                "step.evaluate",
+                &format!("policy version {}: {verdict}", fresh.policy_version),
+            );
+            self.row.operation.evaluation = fresh;
+        }
+        let operation = &self.row.operation;
+        // No policy keeps a schedule from going back to where it ran.
+        let says = |effect| {
+            operation.purpose != StepPurpose::Undo && gate::says(&operation.evaluation, effect)
+        };
+        let all = [
+            (says(RuleEffect::Deny), BlockedBy::PolicyRecheck, None),
+            (approvals_missing(operation) > 0, BlockedBy::Approval, None),
+            // A window that closes just after the cut would leave both sides disabled.
+            (
+                says(RuleEffect::Wait) && step != StepKind::EnableTarget,
+                BlockedBy::Window,
+                None,
+            ),
+            (
+                attempt.aid.wait > Millis::ZERO,
+                BlockedBy::DueTime,
+                Some(attempt.aid.wait),
+            ),
+        ];
+        all.into_iter()
+            .find(|(holds, ..)| *holds)
+            .map(|(_, by, wait)| self.block(by, wait))
+    }
+
+    pub(super) fn send(&mut self, attempt: &mut Attempt<'_>, step: StepKind) -> Next {
+        let (settings, operation, job) = (
+            &attempt.provider.settings,
+            &self.row.operation,
+            attempt.seen.job.as_ref(),
+        );
+        if u64::from(operation.attempt) >= limits::STEP_ATTEMPTS.max {
+            return self.fail("no call took effect, and the attempts are used up");
+        }
+        if settings
+            .token_ttl
+            .zip(operation.token_at)
+            .is_some_and(|(life, from)| self.now.since(from) >= life)
+        {
+            self.quarantine(QuarantineCause::Unresolved);
+            return Next::Done;
+        }
+        let settled_at = self.now.plus(settings.send_deadline).plus(settings.settle);
+        let caps = caps::over(self.row, attempt.provider, attempt.policies, self.now);
+        if let Err(wait) = caps::take(
+            attempt.flights,
+            &caps,
+            &self.row.owner,
+            self.now,
+            settled_at,
+        ) {
+            return self.block(BlockedBy::Limit, Some(wait));
+        }
+        let (site, version) = (self.row.subject(), operation.resource_version);
+        // Its former owner counted by another log.
+        let theirs = job.and_then(|job| job.fence).filter(|_| site.takes_over);
+        let fence = operation
+            .fence
+            .max(theirs.map_or(0, |fence| fence.saturating_add(1)));
+        let request_hash = hash([
+            &self.row.owner,
+            &site.desired.provider,
+            step.as_str(),
+            &site.desired.spec,
+            &format!("{version} {fence}"),
+        ]);
+        let token: String = request_hash.chars().take(32).collect();
+        let text = format!(
+            "to {}, token {token}, fence {fence}, policy version {}, before {}",
+            site.desired.provider,
+            operation.evaluation.policy_version,
+            digest(job)
+        );
+        self.row.may_have_applied = Some(SentMutation {
+            job: self
+                .goal(step)
+                .map(|enabled| (site.desired.spec.clone(), enabled)),
+            version,
+            fence,
+            fenced_before: site.fenced,
+            token,
+            lease: attempt.lease,
+            at: self.now,
+            settled_at,
+            outcome: None,
+        });
+        self.row.subject_mut().fenced = fence;
+        let operation = &mut self.row.operation;
+        (operation.fence, operation.request_hash, operation.sent_at) =
+            (fence, request_hash, Some(attempt.clock));
+        operation.token_at.get_or_insert(self.now);
+        operation.attempt += 1;
+        attempt.provider.sent_total += 1;
+        self.note("step.sending", &text);
+        Next::Send
+    }
+}

@@ -1,0 +1,321 @@
+//! The rows of resources at providers, and the executions that work on them.
+//!
+//! Invariants: an operation begins in the entry that writes its version, so none is ever about an older one. An open operation
+//! outside quarantine has an execution; if somebody cancels that, the next scan makes another.
+
+use std::collections::BTreeMap;
+
+use super::{Registry, resources, signed};
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::cancel;
+use crate::context::Context;
+use crate::executions::{self, NewExecution};
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{Kind, TenantNo};
+use punctual_base::time::Millis;
+use punctual_base::{limits, system};
+use punctual_control::freeze::spec_hash;
+use punctual_control::steps::Machine;
+use punctual_model::command::control::ControlRefusal;
+use punctual_model::command::outcome::Outcome;
+use punctual_model::command::provider::SteerResource;
+use punctual_model::control::{
+    ChangeAction, ChangePlan, DesiredState, ResourceName, ResourceSpec, Signed,
+};
+use punctual_model::execution::{Cause, Execution};
+use punctual_model::policy::{RetryPolicy, Timeouts};
+use punctual_model::provider::{
+    DriftClass, DriftKind, ExternalName, Reconciliation, ResourceAction, StepPurpose, StepStatus,
+};
+use punctual_model::schedule::JobTemplate;
+use punctual_store::Family;
+use punctual_store::keys::control as keys;
+
+/// Priority of unknown outcomes and of moves. Plans come next, drift last.
+pub(super) const URGENT: u8 = 9;
+
+fn owner_of(context: &Context<'_>, name: &ResourceName) -> TenantNo {
+    name.tenant()
+        .and_then(|tenant| context.state.tenant_numbers.get(tenant).copied())
+        .unwrap_or(NO_TENANT)
+}
+
+/// Begins the operation that leads to `spec` from `former`, if one of them is at a provider.
+pub(super) fn intend(
+    context: &mut Context<'_>,
+    former: &DesiredState,
+    spec: &ResourceSpec,
+    plan: &ChangePlan,
+    action: ChangeAction,
+) -> Result<(), Fault> {
+    if former.foreign.is_none() && spec.desired.foreign.is_none() {
+        // All that it can have is the record of its move to this scheduler.
+        return if spec.version > 1 {
+            forget(context, &spec.name)
+        } else {
+            Ok(())
+        };
+    }
+    let (registry, mut soak) = (Registry(&context.txn), Millis::ZERO);
+    for side in [former, &spec.desired] {
+        soak = soak.max(
+            registry
+                .provider(&side.provider)?
+                .unwrap_or_default()
+                .settings
+                .soak,
+        );
+    }
+    let mut row = registry
+        .reconciliation(&spec.name)?
+        .unwrap_or_else(|| Reconciliation {
+            name: spec.name.clone(),
+            collection: spec.collection.clone(),
+            owner: format!(
+                "punctual-{:x}-{}",
+                context.state.cluster.id, spec.resource_id
+            ),
+            ..Reconciliation::default()
+        });
+    row.site.desired = if spec.version > 1 {
+        former
+    } else {
+        &spec.desired
+    }
+    .clone();
+    let mut machine = Machine::new(&mut row, context.now, context.token);
+    machine.intend(spec, plan, action, soak);
+    dispatch(context, machine.row, false)?;
+    store(context, machine)
+}
+
+/// Cancels its execution, unless a worker has it. Answers whether one has.
+fn recall(context: &mut Context<'_>, row: &Reconciliation) -> Result<bool, Fault> {
+    match Registry(&context.txn).step_execution(context.state, row)? {
+        Some(open) if context.state.lease(open.tenant, &open.id).is_some() => Ok(true),
+        Some(open) => cancel::withdraw(context, open).map(|_| false),
+        None => Ok(false),
+    }
+}
+
+/// Gives the present step a new execution; `observes`: also if there is no step.
+pub(super) fn dispatch(
+    context: &mut Context<'_>,
+    row: &mut Reconciliation,
+    observes: bool,
+) -> Result<(), Fault> {
+    // Who is making a call knows most about it.
+    if recall(context, row)? && row.may_have_applied.is_some() {
+        return Ok(());
+    }
+    row.execution = None;
+    let is_wanted = observes || (row.step().is_some() && row.quarantine.is_none());
+    let Some((provider, name)) = row.watched().filter(|_| is_wanted) else {
+        return Ok(());
+    };
+    let tenant = context.state.tenant_numbers.get(system::TENANT).copied();
+    let queue = context
+        .state
+        .queue_numbers
+        .get(system::queue(provider).as_str())
+        .copied();
+    let (Some(tenant), Some(queue), Ok(kind)) = (tenant, queue, Kind::new(system::STEP)) else {
+        return Ok(());
+    };
+    let template = JobTemplate {
+        kind,
+        payload: serde_json::json!({"name": name, "resource": row.name.to_string()})
+            .to_string()
+            .into_bytes(),
+        priority: match row.step().map(|_| row.operation.purpose) {
+            _ if row.may_have_applied.is_some() || row.source.is_some() => URGENT,
+            None | Some(StepPurpose::Repair) => 3,
+            Some(_) => 7,
+        },
+        concurrency_key: None,
+        labels: BTreeMap::new(),
+        requires: BTreeMap::new(),
+        // The operation counts the calls; these bounds only end a step that kills its workers.
+        retry: RetryPolicy {
+            max_attempts: 100,
+            max_lease_losses: 20,
+            initial_backoff: Millis(250),
+            max_backoff: Millis::secs(30),
+            ..RetryPolicy::default()
+        },
+        timeouts: Timeouts::default(),
+        notify: None,
+        key_slots: None,
+        prefers: None,
+    };
+    let new = NewExecution {
+        tenant,
+        queue,
+        id: None,
+        occurrence: None,
+        cause: Cause::Submitted,
+        template,
+        due_at: row.operation.due_at.max(context.now),
+        unique_key: None,
+        traceparent: None,
+        fingerprint: 0,
+        replay_of: None,
+        buffered: false,
+        awaited: None,
+    };
+    row.execution = executions::create(context, new)?.ok();
+    Ok(())
+}
+
+/// Writes the row, its evidence, its names, and what it means for the resource.
+pub(super) fn store(context: &mut Context<'_>, machine: Machine<'_>) -> Result<(), Fault> {
+    let Machine { row, evidence, .. } = machine;
+    let (tenant, reason) = (owner_of(context, &row.name), context.caller.reason.take());
+    for (action, text) in evidence {
+        context.caller.reason = Some(text);
+        context.audit(tenant, action, row.name.to_string())?;
+    }
+    context.caller.reason = reason;
+    let former = Registry(&context.txn)
+        .reconciliation(&row.name)?
+        .unwrap_or_default();
+    if !former.addresses().eq(row.addresses()) {
+        for (provider, name) in former.addresses() {
+            context.delete(Family::Live, keys::external(provider, name));
+        }
+        for (provider, name) in row.addresses() {
+            let entry = ExternalName {
+                name: name.to_owned(),
+                resource: Some(row.name.clone()),
+                unmanaged: None,
+            };
+            context.put(Family::Live, keys::external(provider, name), &entry)?;
+        }
+    }
+    context.put(Family::Live, keys::reconciliation(&row.name), &*row)?;
+    reflect(context, row)
+}
+
+/// A deletion ends the resource, an undo is a version of it, and drift that waits for approval shows in its next plan.
+fn reflect(context: &mut Context<'_>, row: &Reconciliation) -> Result<(), Fault> {
+    let Some(mut spec) = Registry(&context.txn).resource(&row.name)? else {
+        return Err(Fault::invariant(format!(
+            "{} has an operation and no resource",
+            row.name
+        )));
+    };
+    let operation = &row.operation;
+    if let (StepPurpose::Delete, Some(end @ (StepStatus::Succeeded | StepStatus::Cancelled))) =
+        (operation.purpose, operation.ended)
+    {
+        let mut state = Registry(&context.txn).state()?;
+        let action = if end == StepStatus::Succeeded {
+            "resource.delete"
+        } else {
+            "resource.release"
+        };
+        resources::forget(context, &mut state, &spec, action)?;
+        return context.put(Family::Live, vec![keys::STATE], &state);
+    }
+    let waiting = row
+        .drift
+        .filter(|(kind, class, _)| *class == DriftClass::Approval && *kind != DriftKind::Duplicate);
+    let drift = waiting.map(|(kind, _, at)| Signed {
+        by: spec.desired.provider.clone(),
+        at,
+        reason: Some(kind.as_str().to_owned()),
+    });
+    if operation.resource_version > spec.version {
+        spec = resources::keep(context, spec)?;
+        let back = spec_hash(Some(&row.site.desired));
+        spec.pinned.retain(|pin| *pin != back);
+        spec.pinned.push(spec_hash(Some(&spec.desired)));
+        spec.pinned
+            .drain(..spec.pinned.len().saturating_sub(limits::PINS.longest()));
+        (spec.desired, spec.version, spec.updated) = (
+            row.site.desired.clone(),
+            operation.resource_version,
+            signed(context),
+        );
+    } else if spec.desired.foreign.is_none() || spec.drift == drift {
+        return Ok(());
+    }
+    (spec.drift, spec.revision) = (drift, context.revision());
+    context.put(Family::Live, keys::resource(&spec.name), &spec)
+}
+
+pub(super) fn forget(context: &mut Context<'_>, name: &ResourceName) -> Result<(), Fault> {
+    let Some(row) = Registry(&context.txn).reconciliation(name)? else {
+        return Ok(());
+    };
+    for (provider, name) in row.addresses() {
+        context.delete(Family::Live, keys::external(provider, name));
+    }
+    context.delete(Family::Live, keys::reconciliation(name));
+    recall(context, &row).map(drop)
+}
+
+impl Registry<'_> {
+    /// The execution of a resource, if it is open.
+    pub fn step_execution(
+        self,
+        state: &Resident,
+        row: &Reconciliation,
+    ) -> Result<Option<Execution>, Fault> {
+        match state
+            .tenant_numbers
+            .get(system::TENANT)
+            .zip(row.execution.as_ref())
+        {
+            Some((tenant, id)) => crate::resident::read(
+                self.0,
+                Family::Live,
+                &punctual_store::keys::execution(*tenant, id),
+            ),
+            None => Ok(None),
+        }
+    }
+}
+
+impl Apply for SteerResource {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let registry = Registry(&context.txn);
+        let Some(mut row) = registry
+            .reconciliation(&self.resource)?
+            .filter(|row| row.watched().is_some())
+        else {
+            return Ok(Err(ControlRefusal::NotAtProvider.into()));
+        };
+        let observes = self.action == ResourceAction::Reconcile;
+        // Any number of events make one observation.
+        if observes
+            && registry
+                .step_execution(context.state, &row)?
+                .is_some_and(|open| {
+                    row.step().is_some() || context.state.lease(open.tenant, &open.id).is_none()
+                })
+        {
+            return Ok(Ok(Outcome::Done));
+        }
+        let mut machine = Machine::new(&mut row, context.now, context.token);
+        if let Err(refusal) = machine.steer(self) {
+            return Ok(Err(refusal.into()));
+        }
+        let action = format!("resource.{}", self.action.as_str());
+        context.audit(
+            owner_of(context, &self.resource),
+            &action,
+            self.resource.to_string(),
+        )?;
+        dispatch(context, machine.row, observes)?;
+        store(context, machine).map(|()| Ok(Outcome::Done))
+    }
+}

@@ -1,0 +1,211 @@
+//! Providers: their rows, what keeps a plan from changing a schedule there, and their end.
+
+use super::Registry;
+use crate::apply::Apply;
+use crate::context::Context;
+use crate::resident::{Resident, read};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{QueueId, ScheduleId, TenantId};
+use punctual_base::system;
+use punctual_control::drift::is_enabled;
+use punctual_model::command::Expect;
+use punctual_model::command::admin::DeleteQueue;
+use punctual_model::command::executions::{CancelExecution, CancelMode};
+use punctual_model::command::schedules::{DeleteSchedule, TriggerSchedule};
+use punctual_model::control::{
+    ChangeAction, ChangeBase, DesiredState, PART_CHANGES, PlannedChange, ResourceName,
+};
+use punctual_model::provider::{
+    ExternalName, ProviderInstance, ProviderSettings, Reconciliation, StepStatus,
+};
+use punctual_model::schedule::{ScheduleState, ScheduleStatus};
+use punctual_store::keys::control as keys;
+use punctual_store::{Family, KeyRange, value};
+
+impl Registry<'_> {
+    pub fn provider(self, name: &str) -> Result<Option<ProviderInstance>, Fault> {
+        read(self.0, Family::Live, &keys::provider(name))
+    }
+
+    pub fn providers(self) -> Result<Vec<ProviderInstance>, Fault> {
+        self.scan(
+            &KeyRange::prefix(&[keys::PROVIDER]),
+            usize::MAX,
+            |_, bytes| value::decode(bytes),
+        )
+    }
+
+    pub fn reconciliation(self, name: &ResourceName) -> Result<Option<Reconciliation>, Fault> {
+        read(self.0, Family::Live, &keys::reconciliation(name))
+    }
+
+    pub fn externals(self, provider: &str) -> Result<Vec<ExternalName>, Fault> {
+        self.scan(
+            &KeyRange::prefix(&keys::external(provider, "")),
+            usize::MAX,
+            |_, bytes| value::decode(bytes),
+        )
+    }
+
+    /// Who has the name that `desired` asks for.
+    pub fn external(self, desired: &DesiredState) -> Result<Option<ExternalName>, Fault> {
+        match &desired.foreign {
+            Some(options) => read(
+                self.0,
+                Family::Live,
+                &keys::external(&desired.provider, &options.external_name),
+            ),
+            None => Ok(None),
+        }
+    }
+
+    /// Why a change cannot be carried out now, as far as providers have a say.
+    pub fn obstacle(
+        self,
+        state: &Resident,
+        change: &PlannedChange,
+    ) -> Result<Option<String>, Fault> {
+        let row = match change.base {
+            ChangeBase::Managed(_) => self.reconciliation(&change.name)?,
+            _ => None,
+        };
+        let (before, after) = (change.before.as_ref(), change.after.as_ref());
+        if let Some(after) = after
+            && let Some(other) = self
+                .external(after)?
+                .and_then(|entry| entry.resource)
+                .filter(|other| *other != change.name)
+        {
+            return Ok(Some(format!(
+                "its external_name belongs to {other}; choose another"
+            )));
+        }
+        let name = |side: &DesiredState| {
+            side.foreign
+                .as_ref()
+                .map(|options| options.external_name.clone())
+        };
+        let why = match before.zip(after) {
+            _ if row.as_ref().is_some_and(|row| row.source.is_some()) => {
+                "it is being moved; wait for that, or undo the move"
+            }
+            _ if change.action == ChangeAction::Release
+                && row
+                    .as_ref()
+                    .is_some_and(|row| row.may_have_applied.is_some()) =>
+            {
+                "the outcome of a call is unknown; wait for it, or abandon the operation"
+            }
+            Some((before, after)) if before.provider != after.provider => {
+                let runs = match row.filter(|_| before.foreign.is_some()) {
+                    Some(row) => {
+                        row.operation.ended == Some(StepStatus::Succeeded)
+                            && row.drift.is_none()
+                            && row.quarantine.is_none()
+                    }
+                    None => self
+                        .status(state, &change.name)?
+                        .is_some_and(|status| status.state == ScheduleState::Active),
+                };
+                if runs
+                    && change.action == ChangeAction::Update
+                    && is_enabled(before)
+                    && is_enabled(after)
+                {
+                    return Ok(None);
+                }
+                "only a schedule that is enabled and in sync can be moved; resume or repair it first, or prune it and create another"
+            }
+            Some((before, after)) if name(before) != name(after) => {
+                "external_name cannot change; prune the schedule, and create another"
+            }
+            _ if change.version == 0
+                && after.and_then(name).is_some()
+                && self.status(state, &change.name)?.is_some() =>
+            {
+                "this scheduler has a schedule of that name; choose another name, or adopt it here and then move it"
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(why.to_owned()))
+    }
+
+    fn status(
+        self,
+        state: &Resident,
+        name: &ResourceName,
+    ) -> Result<Option<ScheduleStatus>, Fault> {
+        let key = name.schedule().and_then(|(tenant, id)| {
+            Some(punctual_store::keys::status(
+                *state.tenant_numbers.get(&tenant)?,
+                &id,
+            ))
+        });
+        key.map_or(Ok(None), |key| read(self.0, Family::Live, &key))
+    }
+}
+
+fn scans(provider: &str) -> Option<(TenantId, ScheduleId)> {
+    TenantId::new(system::TENANT)
+        .ok()
+        .zip(ScheduleId::new(&system::queue(provider)).ok())
+}
+
+/// Its queue and its schedule of scans are written already. It is scanned at once.
+pub(super) fn put(
+    context: &mut Context<'_>,
+    name: &str,
+    settings: &ProviderSettings,
+) -> Result<(), Fault> {
+    let new = || ProviderInstance {
+        name: name.to_owned(),
+        created_at: context.now,
+        ..ProviderInstance::default()
+    };
+    let mut row = Registry(&context.txn).provider(name)?.unwrap_or_else(new);
+    row.settings = settings.clone();
+    if let Some((tenant, id)) = scans(name) {
+        let _unless_one_is_open = TriggerSchedule {
+            tenant,
+            id,
+            payload: None,
+            overlap: None,
+            traceparent: None,
+        }
+        .apply(context)?;
+    }
+    context.put(Family::Live, keys::provider(name), &row)
+}
+
+/// Removes a provider that has no resource left. `false`: not yet, or only a part of it.
+pub(super) fn remove(context: &mut Context<'_>, name: &str) -> Result<bool, Fault> {
+    let (names, expect) = (Registry(&context.txn).externals(name)?, Expect::Any);
+    if names.iter().any(|entry| entry.resource.is_some()) {
+        return Ok(false);
+    }
+    if let Some((tenant, id)) = scans(name) {
+        let status =
+            Registry(&context.txn).status(context.state, &super::schedule(&tenant, &id))?;
+        for id in status.into_iter().flat_map(|status| status.open) {
+            let _it_is_open = CancelExecution {
+                tenant: tenant.clone(),
+                id,
+                mode: CancelMode::Now,
+                expect,
+            }
+            .apply(context)?;
+        }
+        let _unless_it_is_gone = DeleteSchedule { tenant, id, expect }.apply(context)?;
+    }
+    for entry in names.iter().take(PART_CHANGES) {
+        context.delete(Family::Live, keys::external(name, &entry.name));
+    }
+    if names.len() > PART_CHANGES {
+        return Ok(false);
+    }
+    if let Ok(queue) = QueueId::new(&system::queue(name)) {
+        let _unless_it_is_in_use = DeleteQueue { queue, expect }.apply(context)?;
+    }
+    context.delete(Family::Live, keys::provider(name));
+    Ok(true)
+}

@@ -1,0 +1,314 @@
+//! What the workers of providers report: steps and scans.
+//!
+//! Invariants: a report counts only under a live lease, and ends that in the same entry unless a call is allowed. A scan
+//! concludes nothing about a resource: it only has it observed.
+
+use super::{Registry, foreign};
+use crate::apply::{Apply, Verdict};
+use crate::context::Context;
+use crate::lease_end::{self, End};
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use crate::{schedules, throttles};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{QueueId, TenantNo};
+use punctual_base::system;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_control::steps::{Attempt, Machine, Next};
+use punctual_model::command::Expect;
+use punctual_model::command::admin::{PauseScope, PutThrottle};
+use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::command::provider::{ProviderLease, RecordScan, ReportStep, ScanEnd};
+use punctual_model::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
+use punctual_model::execution::{AttemptOutcome, Execution};
+use punctual_model::provider::{
+    CallsInFlight, ExternalName, ProviderInstance, Reconciliation, StepKind, StepPurpose,
+    StepStatus,
+};
+use punctual_model::schedule::ScheduleState;
+use punctual_model::throttle::ThrottleSpec;
+use punctual_store::Family;
+use punctual_store::keys::control as keys;
+
+/// The execution, when it was leased, and its provider.
+fn leased(
+    context: &Context<'_>,
+    by: &ProviderLease,
+    kind: &str,
+) -> Result<Option<(Execution, Timestamp, ProviderInstance)>, Fault> {
+    let state = &*context.state;
+    let live = state
+        .tenant_numbers
+        .get(system::TENANT)
+        .and_then(|tenant| state.lease(*tenant, &by.lease.execution));
+    let Some(lease) = live.filter(|lease| {
+        (lease.fencing_token, lease.attempt, &lease.worker)
+            == (by.lease.fencing_token, by.lease.attempt, &by.worker)
+            && context.now < lease.ends_at(state.cluster.took_office_at)
+            && state
+                .queue_numbers
+                .get(system::queue(&by.provider).as_str())
+                == Some(&lease.queue)
+    }) else {
+        return Ok(None);
+    };
+    let execution = lease_end::leased_row(context, lease.tenant, &lease.execution)?;
+    let provider = Registry(&context.txn)
+        .provider(&by.provider)?
+        .filter(|_| execution.template.kind.as_str() == kind);
+    Ok(provider.map(|provider| (execution, lease.granted_at, provider)))
+}
+
+fn end_lease(
+    context: &mut Context<'_>,
+    execution: Execution,
+    next: Next,
+    error: Option<&str>,
+) -> Result<(), Fault> {
+    let mut end = End::plain(AttemptOutcome::Failed, 0);
+    match next {
+        Next::Wait(delay) => (end.outcome, end.wish.delay) = (AttemptOutcome::Released, delay),
+        Next::Retry(delay) => end.wish.retry_in = Some(delay),
+        Next::Dead => end.wish.retryable = false,
+        Next::Done | Next::Send | Next::Native => end.outcome = AttemptOutcome::Succeeded,
+    }
+    if end.outcome == AttemptOutcome::Failed {
+        end.error = serde_json::json!({"message": error, "type": "provider"})
+            .to_string()
+            .into_bytes();
+    }
+    lease_end::end(context, execution, end).map(drop)
+}
+
+/// Lets a provider's queue rest, unless an operator has throttled it.
+fn rest(context: &mut Context<'_>, provider: &str, span: Millis) -> Result<(), Fault> {
+    let (Ok(queue), until) = (
+        QueueId::new(&system::queue(provider)),
+        context.now.plus(span),
+    ) else {
+        return Ok(());
+    };
+    let scope = PauseScope::Queue(queue);
+    if throttles::in_force(context, &scope)
+        .spec
+        .is_none_or(|spec| spec.max_leased == Some(0) && spec.until.is_some_and(|end| end < until))
+    {
+        let spec = Some(ThrottleSpec {
+            max_leased: Some(0),
+            rate: None,
+            until: Some(until),
+        });
+        let _if_there_is_room = PutThrottle { scope, spec }.apply(context)?;
+    }
+    Ok(())
+}
+
+impl Apply for ReportStep {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let Some((mut execution, leased_at, mut provider)) =
+            leased(context, &self.by, system::STEP)?
+        else {
+            return Ok(Err(Refusal::Superseded));
+        };
+        let registry = Registry(&context.txn);
+        let is_own = |row: &Reconciliation| row.execution.as_ref() == Some(&execution.id);
+        let is_replay = |row: &Reconciliation| {
+            row.operation.ended == Some(StepStatus::Failed) && execution.replay_of.is_some()
+        };
+        let is_here =
+            |row: &Reconciliation| row.watched().is_some_and(|(name, _)| name == provider.name);
+        let Some(mut row) = registry
+            .reconciliation(&self.resource)?
+            .filter(|row| is_here(row) && (is_own(row) || is_replay(row)))
+        else {
+            return end_lease(context, execution, Next::Done, None)
+                .map(|()| Ok(Outcome::Processed { done: 0 }));
+        };
+        let mut flights: CallsInFlight = context
+            .get(Family::Live, &[keys::FLIGHTS])?
+            .unwrap_or_default();
+        let mut machine = Machine::new(&mut row, context.now, context.token);
+        let clock = context.state.cluster.corrections.shown(context.now);
+        let mut next = Next::Done;
+        if is_own(machine.row) {
+            next = machine.report(&mut Attempt {
+                seen: &self.seen,
+                aid: &self.aid,
+                lease: self.by.lease.fencing_token,
+                leased_at,
+                clock,
+                policies: &registry.state()?,
+                provider: &mut provider,
+                flights: &mut flights,
+            });
+        } else {
+            machine.repair();
+        }
+        if next == Next::Native {
+            next = native(context, &mut machine, self.aid.resume.as_ref(), clock)?;
+        }
+        if next != Next::Send {
+            if machine.row.may_have_applied.is_some() {
+                execution.template.priority = foreign::URGENT;
+            }
+            end_lease(
+                context,
+                execution,
+                next,
+                machine.row.checkpoint.last_error.as_deref(),
+            )?;
+        }
+        if next == Next::Done {
+            foreign::dispatch(context, machine.row, false)?;
+        }
+        if let Some(span) = self.seen.retry_after {
+            rest(context, &provider.name, span)?;
+        }
+        context.put(Family::Live, vec![keys::FLIGHTS], &flights)?;
+        context.put(Family::Live, keys::provider(&provider.name), &provider)?;
+        foreign::store(context, machine)?;
+        Ok(Ok(Outcome::Processed {
+            done: u32::from(next == Next::Send),
+        }))
+    }
+}
+
+/// Does what a step of a move asks of this scheduler's own schedule. The plan has created a target, paused.
+fn native(
+    context: &mut Context<'_>,
+    machine: &mut Machine<'_>,
+    resume: Option<&ResumeSchedule>,
+    clock: Timestamp,
+) -> Result<Next, Fault> {
+    const AGAIN: Next = Next::Wait(Millis::secs(1));
+    let (Some((tenant, id)), Some(step), expect) =
+        (machine.row.name.schedule(), machine.row.step(), Expect::Any)
+    else {
+        return Ok(Next::Done);
+    };
+    let present = schedules::load(
+        context,
+        context.tenant(&tenant).unwrap_or(crate::apply::NO_TENANT),
+        &id,
+    )?;
+    let pause = PauseSchedule {
+        tenant: tenant.clone(),
+        id: id.clone(),
+        expect,
+        until: None,
+    };
+    let (is_target, operation) = (
+        machine.row.site.address().is_none(),
+        &mut machine.row.operation,
+    );
+    let is_sound = present.as_ref().is_some_and(|(_, status)| match step {
+        StepKind::CreateTarget | StepKind::VerifyTarget => {
+            matches!(status.state, ScheduleState::Paused(_))
+        }
+        _ => status.dead_lettered == 0,
+    });
+    match (step, present, resume) {
+        _ if is_target && !is_sound && operation.purpose == StepPurpose::Move => {
+            machine.undo("the new schedule has a dead letter, or was changed by hand");
+            return Ok(Next::Done);
+        }
+        (StepKind::DisableSource, present, _) => {
+            if present
+                .and_then(|(_, status)| status.next)
+                .is_some_and(|next| next.nominal_at <= clock)
+            {
+                return Ok(AGAIN);
+            }
+            let _unless_it_has_ended = pause.apply(context)?;
+            operation.cut_at = Some(clock);
+        }
+        (StepKind::EnableTarget, Some((schedule, mut status)), Some(resume))
+            if matches!(status.state, ScheduleState::Paused(_)) =>
+        {
+            // Up to the cut the other side has run them.
+            status.cursor = status.cursor.max(operation.cut_at.unwrap_or(status.cursor));
+            schedules::store_status(context, &schedule, &status)?;
+            if resume.apply(context)?.is_err() {
+                return Ok(AGAIN);
+            }
+            if !is_target {
+                let _unless_it_has_ended = pause.apply(context)?;
+                operation.cut_at = Some(resume.plan.cursor);
+            }
+        }
+        (StepKind::DeleteSource, Some(_), _) => {
+            let deleted = DeleteSchedule { tenant, id, expect }.apply(context)?;
+            if deleted.is_err() {
+                return Ok(AGAIN);
+            }
+        }
+        _ => {}
+    }
+    machine.advance("done by this scheduler");
+    Ok(Next::Done)
+}
+
+impl Apply for RecordScan {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let Some((execution, leased_at, mut provider)) = leased(context, &self.by, system::SCAN)?
+        else {
+            return Ok(Err(Refusal::Superseded));
+        };
+        for name in &self.suspects {
+            let registry = Registry(&context.txn);
+            if let Some(mut row) = registry.reconciliation(name)?
+                && registry.step_execution(context.state, &row)?.is_none()
+            {
+                foreign::dispatch(context, &mut row, true)?;
+                context.put(Family::Live, keys::reconciliation(name), &row)?;
+            }
+        }
+        for (name, job) in &self.unmanaged {
+            let key = keys::external(&provider.name, name);
+            match job {
+                _ if context
+                    .get::<ExternalName>(Family::Live, &key)?
+                    .is_some_and(|entry| entry.resource.is_some()) => {}
+                Some(_) => context.put(
+                    Family::Live,
+                    key,
+                    &ExternalName {
+                        name: name.clone(),
+                        resource: None,
+                        unmanaged: job.clone(),
+                    },
+                )?,
+                None => context.delete(Family::Live, key),
+            }
+        }
+        let next;
+        (next, provider.scan_error) = match &self.end {
+            None => return Ok(Ok(Outcome::Done)),
+            Some(ScanEnd::Complete(unmanaged)) => {
+                (provider.watermark, provider.unmanaged) =
+                    (provider.watermark.max(Some(leased_at)), *unmanaged);
+                (Next::Done, None)
+            }
+            Some(ScanEnd::Short(why)) => (Next::Done, Some(why.clone())),
+            Some(ScanEnd::Failed(why)) => (
+                Next::Retry(provider.settings.scan_every.min(Millis::secs(30))),
+                Some(why.clone()),
+            ),
+        };
+        end_lease(context, execution, next, provider.scan_error.as_deref())?;
+        context.put(Family::Live, keys::provider(&provider.name), &provider)?;
+        Ok(Ok(Outcome::Done))
+    }
+}
