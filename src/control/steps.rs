@@ -166,7 +166,11 @@ impl<'a> Machine<'a> {
     /// The next call is a new one.
     fn raise_fence(&mut self) {
         let operation = &mut self.row.operation;
-        operation.fence = self.token.max(operation.fence.saturating_add(1));
+        // With the time in it, a cluster that is set up anew gets past the fences that its predecessor left.
+        let fresh = self
+            .token
+            .saturating_add(self.now.since(Timestamp::EPOCH).0);
+        operation.fence = fresh.max(operation.fence.saturating_add(1));
         operation.token_at = None;
     }
 

@@ -190,6 +190,17 @@ export interface Backlog {
   waiting: number;
 }
 
+/** What holds a step back. */
+export type BlockedBy =
+  | "limit"
+  | "breaker"
+  | "connection"
+  | "window"
+  | "policy_recheck"
+  | "approval"
+  | "paused"
+  | "due_time";
+
 /** A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits. */
 export interface Brake {
   /** It engages when more of the latest attempts than this have failed, in percent. */
@@ -493,6 +504,28 @@ export interface Concern {
 /** What a `Concern` is about; the worst first. */
 export type ConcernObject = "cluster" | "dead_letters" | "schedule" | "queue" | "operation";
 
+/** The control plane in numbers. */
+export interface ControlSummary {
+  /** Age of the oldest of them. */
+  approval_age_ms: number;
+  /** Plans that wait for approval. */
+  awaiting_approval: number;
+  /** Operations whose step is due. */
+  backlog: number;
+  /** How long the oldest of these steps has been due. */
+  backlog_age_ms: number;
+  /** Plans of the last hour that are denied, and operations that are, by rule. */
+  denials: Record<string, number>;
+  /** Age of the oldest drift that is not ignored. */
+  drift_age_ms: number;
+  /** All providers. */
+  providers: ProviderInstance[];
+  /** Managed resources by `sync`; every state is listed. */
+  resources: Record<string, number>;
+  /** Age of the oldest call whose outcome is unknown. */
+  unknown_age_ms: number;
+}
+
 /** Body that begins an operation. Only `action` is required. */
 export interface CreateOperation {
   /** What is done. A `backfill` has a call of its own, `…/schedules/{schedule}:backfill`. */
@@ -633,6 +666,24 @@ export interface DeadLetterResults {
 
 /** How a cron expression is read. */
 export type Dialect = "unix" | "quartz" | "eventbridge";
+
+/** A change that no plan made. */
+export interface Drift {
+  /** What is done about it. */
+  class: DriftClass;
+  /** `before` is desired, `after` is observed. */
+  fields: PlanField[];
+  /** What happened. */
+  kind: DriftKind;
+  /** When it was found. */
+  since: Instant;
+}
+
+/** What is done about drift. */
+export type DriftClass = "automatic" | "approval" | "ignore" | "quarantine";
+
+/** How a job differs from its manifest. */
+export type DriftKind = "modified" | "disabled" | "ineffective" | "missing" | "duplicate";
 
 /** What happens to a local time that does not exist. */
 export type DstGap = "run_after" | "shift" | "skip";
@@ -1110,6 +1161,16 @@ export interface Lease {
   traceparent: string | null;
 }
 
+/** How a worker names a lease. */
+export interface LeaseRef {
+  /** Number of the attempt, from 1. */
+  attempt: number;
+  /** Id of the execution. */
+  execution_id: string;
+  /** Fencing token: grows with every new lease of the execution. */
+  fencing_token: number;
+}
+
 /** One bound, as served by `GET /v1/limits`. */
 export interface Limit {
   /** What it bounds. */
@@ -1164,8 +1225,19 @@ export type LostReason =
 export interface Manifest {
   /** A name by which policies select it, such as `prod`. */
   class?: string | null;
+  /** At a provider: the job is there and disabled. */
+  disabled?: boolean | null;
+  /**
+   * At a provider: what is done about drift. Left out: `approval` for a missing job and for classes that begin with
+   * `prod`, otherwise `automatic`.
+   */
+  drift?: DriftClass | null;
   /** It is changed only if it has this version; 0: only if it is not managed yet. */
   expected_version?: number | null;
+  /** At a provider: the job's name there; left out: one is made from `name`. */
+  external_name?: string | null;
+  /** At a provider: members of `spec` in which a difference is no drift. */
+  ignore_fields?: string[] | null;
   /** What it describes. */
   kind: ResourceKind | null;
   /** `tenant/name` for a schedule or a calendar. */
@@ -1174,11 +1246,11 @@ export interface Manifest {
   orphan?: boolean | null;
   /** A prune leaves it as it is. */
   protect?: boolean | null;
-  /** Where it runs. This version has only `native`, the default. */
+  /** The `Provider` that runs a schedule; left out: `native`, this scheduler. Changing it moves the schedule. */
   provider?: string | null;
   /** Another name by which policies select it. */
   region?: string | null;
-  /** The body of the object's `PUT`, or a `PolicySpec`. */
+  /** The body of the object's `PUT`, a `PolicySpec`, a `ProviderSpec`, or a job in the form of its provider. */
   spec?: Json;
 }
 
@@ -1239,6 +1311,28 @@ export interface Moves {
   items: Move[];
   /** Not all schedules were examined: repeat the dry run with this as `cursor`. */
   next_cursor: string | null;
+}
+
+/** One call that a worker may make. It is on record as possibly applied. */
+export interface Mutation {
+  /** Give the call up so long after the report was sent. */
+  deadline_ms: number;
+  /** Delete it; otherwise create or replace it. */
+  delete: boolean;
+  /** Whether it is switched on. */
+  enabled: boolean;
+  /** Keep it, also after a deletion, and refuse lower ones. A repeat has the same. */
+  fence: number;
+  /** The job. */
+  name: string;
+  /** The marker to keep with it: one word. */
+  owner: string;
+  /** Its whole definition. */
+  spec: Json;
+  /** Idempotency token, 32 hexadecimal digits. Calls with one token differ only in `deadline_ms`. */
+  token: string;
+  /** The version of the resource. */
+  version: number;
 }
 
 /** A token with its secret, which is told this once. */
@@ -1646,7 +1740,7 @@ export interface PolicyFinding {
 
 /** What must be true of the changes in scope. */
 export interface PolicyRules {
-  /** Globs, one of which `payload.shell`, `payload.argv` (joined by blanks) or `http.url` must match. */
+  /** Globs, one of which `payload.shell`, `payload.argv` (joined by blanks), `http.url`, `sql` or `command` must match. */
   allowed_commands?: string[] | null;
   /** Globs, one of which the manifest's `name` must match. */
   allowed_names?: string[] | null;
@@ -1660,6 +1754,8 @@ export interface PolicyRules {
   max_changes?: number | null;
   /** Most deletions and releases of one plan. */
   max_deletes?: number | null;
+  /** Most concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`. */
+  max_in_flight?: Record<string, number> | null;
   /** Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more. */
   max_percent?: number | null;
   /** Most resources in scope that one collection may have. */
@@ -1810,6 +1906,94 @@ export interface Problem {
   type: string;
 }
 
+/** A provider, and how it is doing. */
+export interface ProviderInstance {
+  /** What to do; `null`: nothing. */
+  action: string | null;
+  /** The state of its brake; `null`: it has none. */
+  breaker: BrakeState | null;
+  /** The `name` of its manifest. */
+  name: string;
+  /** Its queue is paused. */
+  paused: boolean;
+  /** Name of its queue, and of the schedule of its scans in the tenant `sys`. */
+  queue: string;
+  /** Those whose answer was lost, and whose outcome an observation told. */
+  resolved_total: number;
+  /** Time from these calls to these observations, in sum. */
+  resolved_total_ms: number;
+  /** Why its last scan was incomplete. */
+  scan_error: string | null;
+  /** Calls that were allowed, since it was created. */
+  sent_total: number;
+  /** Its last scan was incomplete, or none was complete for three scan periods. */
+  stale: boolean;
+  /** Those that it throttled. */
+  throttled_total: number;
+  /** What it is. */
+  type: ProviderType;
+  /** Jobs without a manifest in its last complete scan. */
+  unmanaged: number;
+  /** When its last complete scan began. */
+  watermark: Instant | null;
+}
+
+/** A job as a provider has it. */
+export interface ProviderJob {
+  /** When the last mutation took effect, by the provider's clock. */
+  changed_at?: Instant | null;
+  /** Another job has the same name. */
+  duplicate?: boolean | null;
+  /** Whether it is switched on. */
+  enabled: boolean;
+  /** `fence` of the last mutation; `null`: none is kept. */
+  fence?: number | null;
+  /** When its latest run began, by the provider's clock; `null`: it has none, or no history is kept. */
+  last_run_at?: Instant | null;
+  /** Its name at the provider. */
+  name: string;
+  /** `owner` of the last mutation; `null`: it has no marker. */
+  owner?: string | null;
+  /** Why the provider will not run it. */
+  problem?: string | null;
+  /** Its definition, in the form of a manifest's `spec`. In answers `null` if the token does not see payloads. */
+  spec?: Json;
+}
+
+/**
+ * The `spec` of a manifest of kind `Provider`. Addresses and credentials are in the worker's configuration, under the
+ * same name.
+ */
+export interface ProviderSpec {
+  /** The brake of its queue; left out: one with the defaults. */
+  breaker?: Brake | null;
+  /** The cluster that it is part of, for caps of policies. */
+  cluster?: string | null;
+  /** Most steps at once; left out: 4. */
+  max_in_flight?: number | null;
+  /** How many attempts may begin in a span of time; left out: no bound. */
+  rate?: Rate | null;
+  /** Time between two scans; left out: 5 min. */
+  scan_every?: Span | null;
+  /** How long a call may take; left out: 10 s. */
+  send_deadline?: Span | null;
+  /** How long after that it may still take effect or become visible; left out: 5 s. */
+  settle?: Span | null;
+  /** How long a move from or to it keeps the old job; left out: 10 min. */
+  soak?: Span | null;
+  /** In which it reads cron expressions; left out: UTC. */
+  time_zone?: string | null;
+  /** How long a call may be repeated with its token; left out: always, because writes are idempotent. */
+  token_ttl?: Span | null;
+  /** What it is. */
+  type: ProviderType | null;
+  /** How long an outcome may stay unknown before the resource is quarantined; left out: 30 min. */
+  unknown_budget?: Span | null;
+}
+
+/** What a provider is. It decides which `spec` its schedules may have. */
+export type ProviderType = "worker" | "http" | "pg_cron" | "crontab";
+
 /** Body of `PUT /v1/tzdata`: a release of the IANA time zone database. */
 export interface PutTzdata {
   /** Its name, such as `2026f`. */
@@ -1817,6 +2001,9 @@ export interface PutTzdata {
   /** TZif files in base64, by the names of their zones. A zone that is left out stays as it is. */
   zones: Record<string, string>;
 }
+
+/** Why nothing is sent for a resource. */
+export type QuarantineCause = "conflict" | "flapping" | "unresolved" | "drift";
 
 /** A named line of work, served by workers of every tenant. */
 export interface Queue {
@@ -1910,6 +2097,20 @@ export interface Rate {
   count: number;
   /** Length of time that `count` belongs to: 1 ms to 24 h. From 1ms to 1d. */
   per: Span;
+}
+
+/** What is known of a job at its provider. */
+export interface ReconciliationCheckpoint {
+  /** Who saw it. */
+  adapter_version: string | null;
+  /** Its name there. */
+  external_name: string;
+  /** SHA-256 of what was seen; `null`: no job. */
+  observed_hash: string | null;
+  /** The version that was last verified; 0: none. */
+  observed_version: number;
+  /** When it was last seen, alone or by a complete scan. */
+  updated_at: Instant | null;
 }
 
 /** One lease given back; no attempt is spent. */
@@ -2051,14 +2252,99 @@ export interface Reschedule {
   reason?: string | null;
 }
 
-/** What a manifest describes. A kind depends only on those before it. */
-export type ResourceKind = "Tenant" | "Queue" | "Calendar" | "Schedule" | "Policy";
+/** What an operator asks for a resource at a provider. */
+export type ResourceAction = "reconcile" | "repair" | "approve" | "undo" | "abandon" | "pause" | "resume";
+
+/** Whether a resource is as its manifest says, and what to do if not. */
+export interface ResourceHealth {
+  /** What to do; `null`: nothing. */
+  action: string | null;
+  /** The collection that manages it. */
+  collection: string;
+  /** How it differs. */
+  drift: Drift | null;
+  /** Automatic repairs in the last hour. */
+  flaps: number;
+  /** It was observed within three scan periods. */
+  fresh: boolean;
+  /** What was last seen at the provider; `null` for this scheduler's own objects. */
+  observed: ReconciliationCheckpoint | null;
+  /** Its latest operation. */
+  operation: ResourceOperation | null;
+  /** Nothing is sent for it until then. */
+  paused_until: Instant | null;
+  /** Where its manifest wants it. */
+  provider: string;
+  /** Why nothing is sent for it. */
+  quarantine: QuarantineCause | null;
+  /** Kind and name, such as `Schedule/billing/close-day`. */
+  resource: string;
+  /** SHA-256 of the desired state. */
+  spec_hash: string;
+  /** All of this in a word. */
+  sync: SyncState;
+  /** Who applied that version. */
+  updated: Attribution;
+  /** The desired version. */
+  version: number;
+}
+
+/** What a manifest describes. */
+export type ResourceKind = "Tenant" | "Queue" | "Calendar" | "Schedule" | "Policy" | "Provider";
+
+/** The steps that bring one resource to one version. */
+export interface ResourceOperation {
+  /** Those of its plan, and its own. */
+  approvals: Attribution[];
+  /** Approvals that it still needs. */
+  approvals_missing: number;
+  /** Calls made for that step. */
+  attempt: number;
+  /** What holds it back. */
+  blocked: BlockedBy | null;
+  /** When it began. */
+  created_at: Instant;
+  /** Of a move: due times up to this belong to the source, later ones to the target. */
+  cut_at: Instant | null;
+  /** The execution of its step, in the tenant `sys`. */
+  execution_id: string | null;
+  /** The provider's last error; `null` also if the token does not see payloads. */
+  last_error: string | null;
+  /** A call was allowed, and no observation has told its outcome. */
+  may_have_applied: boolean;
+  /** Of a move between two outside providers: due times after the cut that passed before the target was enabled. */
+  missed: number;
+  /** Its step does not begin before: the end of a hold or a soak. */
+  next_at: Instant | null;
+  /** Never used again. */
+  operation_id: string;
+  /** The plan that wrote the version. */
+  plan_id: string;
+  /** Version of the set of policies by which it was last evaluated. */
+  policy_version: number;
+  /** The version that was verified before it; 0: none. */
+  prior_version: number;
+  /** Why it exists. */
+  purpose: StepPurpose;
+  /** SHA-256 of the call of its step; the first half is the token. */
+  request_hash: string;
+  /** The version that it brings about. */
+  resource_version: number;
+  /** The provider that a move leaves. */
+  source: string | null;
+  /** Where it stands. */
+  status: StepStatus;
+  /** The present one, from 1. */
+  step: number;
+  /** In order. */
+  steps: StepKind[];
+}
 
 /** One version of a managed resource. */
 export interface ResourceSpec {
   /** The collection that manages it. */
   collection: string;
-  /** Its manifest, without defaults. `spec` is `null` for a schedule if the token does not see payloads. */
+  /** Its manifest, without defaults. `spec` is `null` for a schedule or a provider if the token does not see payloads. */
   desired_state: Manifest;
   /** The first forced edit of this version; `null`: there was none. */
   drift: Attribution | null;
@@ -2243,6 +2529,26 @@ export type RuleEffect = "deny" | "wait" | "approval";
 
 /** How the executions in `after` must end. */
 export type RunIf = "succeeded" | "failed" | "ended";
+
+/** What the server made of a scan. */
+export interface ScanAnswer {
+  /** It moved the watermark. */
+  complete: boolean;
+  /** Resources that look changed, and are observed one by one now. */
+  suspects: number;
+}
+
+/** The result of an execution of kind `sys.scan`: exactly one of `jobs` and `error`. It ends the lease. */
+export interface ScanReport {
+  /** Why not all could be read. */
+  error?: string | null;
+  /** Every job of the provider, from all pages. */
+  jobs?: ProviderJob[] | null;
+  /** The lease of the scan. */
+  lease: LeaseRef;
+  /** Id of the worker, as in its claims. */
+  worker_id: string;
+}
 
 /**
  * A rule that produces executions. In a request only `rule` is required; what the server sets (`status`, `incarnation`,
@@ -2454,6 +2760,21 @@ export interface ScheduleStatus {
   warnings: Warning[];
 }
 
+/** What came of a call to a provider. */
+export type SendOutcome = "unknown" | "applied" | "rejected" | "throttled" | "superseded";
+
+/** What came of one call. */
+export interface SendResult {
+  /** The provider's answer, or the error. The audit log gets only its hash. */
+  detail?: string | null;
+  /** If in doubt, `unknown`. */
+  outcome: SendOutcome;
+  /** The provider's id of the request. */
+  request_id?: string | null;
+  /** With `throttled`: the whole provider rests so long, at most an hour. Left out: only this step waits. */
+  retry_after_ms?: number | null;
+}
+
 /** Answer to a sign-off. */
 export interface SignedOff {
   /** Leases given back; they spend no attempt. */
@@ -2476,6 +2797,58 @@ export interface SteerOperation {
   /** Why, in words for people; at most 1 KiB. */
   reason?: string | null;
 }
+
+/** Body of `:steer` of a resource. */
+export interface SteerResource {
+  /** What to do. */
+  action: ResourceAction | null;
+  /** Why, for the audit log. */
+  reason?: string | null;
+  /** When a `pause` ends; left out: in 24 h. */
+  until?: Instant | null;
+}
+
+/** What the worker does next. */
+export interface StepAnswer {
+  /** Make this call once, observe, and report again. `null`: send nothing; the lease is over. */
+  send: Mutation | null;
+}
+
+/** What one step of an operation does. */
+export type StepKind =
+  | "put"
+  | "disable"
+  | "delete"
+  | "create_target"
+  | "verify_target"
+  | "disable_source"
+  | "enable_target"
+  | "soak"
+  | "delete_source";
+
+/** Why an operation exists. */
+export type StepPurpose = "apply" | "delete" | "repair" | "move" | "undo";
+
+/** What a worker has just observed: exactly one of `job`, `absent` and `error`. */
+export interface StepReport {
+  /** The provider says that there is no such job. */
+  absent?: boolean | null;
+  /** Name and version of the adapter. */
+  adapter_version?: string | null;
+  /** Why it could not be read. */
+  error?: string | null;
+  /** The job is there. */
+  job?: ProviderJob | null;
+  /** The lease of the step. */
+  lease: LeaseRef;
+  /** In the second report: what came of the call before this observation. */
+  sent?: SendResult | null;
+  /** Id of the worker, as in its claims. */
+  worker_id: string;
+}
+
+/** Where an operation on a resource stands. */
+export type StepStatus = "queued" | "blocked" | "sending" | "unknown" | "succeeded" | "failed" | "cancelled";
 
 /** Body of `executions:batch`: at most 1,000, each as a submission of its own. */
 export interface SubmitBatch {
@@ -2546,6 +2919,19 @@ export interface SubmitResult {
   /** Status and, when refused, why. */
   result: ItemStatus;
 }
+
+/** Whether a resource is as its manifest says. */
+export type SyncState =
+  | "in_sync"
+  | "pending"
+  | "deleting"
+  | "unknown"
+  | "failed"
+  | "drifted"
+  | "missing"
+  | "duplicate"
+  | "quarantined"
+  | "stale";
 
 /** An isolation and quota boundary. */
 export interface Tenant {
@@ -2987,6 +3373,31 @@ export abstract class Calls {
     return this.call("POST", "/v1/dev/clock:advance", { body, query: options });
   }
 
+  /** Lists the health of resources. */
+  listDrift(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+      collection?: string | null;
+      provider?: string | null;
+      sync?: string | null;
+    } = {},
+  ): Promise<Page<ResourceHealth>> {
+    return this.call("GET", "/v1/drift", { query: options });
+  }
+
+  /** Counts drift, operations and plans that wait. */
+  getControlSummary(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<ControlSummary> {
+    return this.call("GET", "/v1/drift:summary", { query: options });
+  }
+
   /** Reads the next changes, in order, or waits for one. */
   pollEvents(
     options: {
@@ -3396,6 +3807,31 @@ export abstract class Calls {
     return this.call("POST", "/v1/policies:test", { body, query: options });
   }
 
+  /** Lists providers. */
+  listProviders(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<ProviderInstance>> {
+    return this.call("GET", "/v1/providers", { query: options });
+  }
+
+  /** Lists the jobs without a manifest that the last complete scan found. */
+  listUnmanagedJobs(
+    provider: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<ProviderJob>> {
+    return this.call("GET", `/v1/providers/${part(provider)}/unmanaged`, { query: options });
+  }
+
   /** Lists queues by name. */
   listQueues(
     options: {
@@ -3493,6 +3929,11 @@ export abstract class Calls {
     return this.call("POST", `/v1/queues/${part(queue)}/leases:claim`, { body, query: options });
   }
 
+  /** For the worker of a provider: reports all its jobs. */
+  reportScan(queue: string, body: ScanReport, options: { dry_run?: boolean | null } = {}): Promise<ScanAnswer> {
+    return this.call("POST", `/v1/queues/${part(queue)}/scans:report`, { body, query: options });
+  }
+
   /** Depth by state and tenant, and the oldest due time. */
   queueStats(
     queue: string,
@@ -3502,6 +3943,11 @@ export abstract class Calls {
     } = {},
   ): Promise<QueueStats> {
     return this.call("GET", `/v1/queues/${part(queue)}/stats`, { query: options });
+  }
+
+  /** For the worker of a provider: reports an observation, and asks whether to send. */
+  reportStep(queue: string, body: StepReport, options: { dry_run?: boolean | null } = {}): Promise<StepAnswer> {
+    return this.call("POST", `/v1/queues/${part(queue)}/steps:report`, { body, query: options });
   }
 
   /** Reads its throttle; without one it has no bounds. */
@@ -3598,6 +4044,17 @@ export abstract class Calls {
     return this.call("GET", `/v1/resources/${part(resource)}`, { query: options });
   }
 
+  /** Says whether a resource is as its manifest says. */
+  getResourceHealth(
+    resource: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<ResourceHealth> {
+    return this.call("GET", `/v1/resources/${part(resource)}/health`, { query: options });
+  }
+
   /** Lists the kept versions of a resource, newest first. */
   listResourceVersions(
     resource: string,
@@ -3609,6 +4066,29 @@ export abstract class Calls {
     } = {},
   ): Promise<Page<ResourceSpec>> {
     return this.call("GET", `/v1/resources/${part(resource)}/history`, { query: options });
+  }
+
+  /** Makes a plan by which the job as it is at its provider becomes the desired state. */
+  acceptDrift(resource: string, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<Plan> {
+    return this.call("POST", `/v1/resources/${part(resource)}:accept`, { query: options });
+  }
+
+  /** Observes, repairs or pauses a schedule at a provider, or decides on its operation. */
+  steerResource(
+    resource: string,
+    body: SteerResource,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<ResourceHealth> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/resources/${part(resource)}:steer`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
   }
 
   /** Delays of a retry policy. */

@@ -452,3 +452,21 @@ async fn evidence_is_for_its_tenant_and_definitions_for_who_sees_payloads() {
         json!([{"path": "spec.sql", "before": null, "after": null, "hidden": true}])
     );
 }
+
+#[tokio::test]
+async fn a_later_cluster_gets_past_the_fences_of_an_earlier_one() {
+    let (earlier, later) = (
+        Site::with(json!([job("a", "x")])).await,
+        Person::admin().await,
+    );
+    later.0.wait(Millis::hours(1));
+    later
+        .apply(json!([provider("pg"), job("a", "x")]), &[])
+        .await;
+    let later = Site {
+        admin: later,
+        name: "pg",
+        jobs: BTreeMap::new(),
+    };
+    assert!(later.begin().await.1["fence"].as_u64() > earlier.begin().await.1["fence"].as_u64());
+}

@@ -218,6 +218,12 @@ fn native(
             machine.undo("the new schedule has a dead letter, or was changed by hand");
             return Ok(Next::Done);
         }
+        (StepKind::DisableSource, Some((_, status)), _)
+            if operation.purpose == StepPurpose::Move && status.state != ScheduleState::Active =>
+        {
+            machine.undo("the schedule was paused or has ended, and must not start elsewhere");
+            return Ok(Next::Done);
+        }
         (StepKind::DisableSource, present, _) => {
             if present
                 .and_then(|(_, status)| status.next)

@@ -183,6 +183,10 @@ class Backlog(TypedDict):
     """Executions that are due later."""
 
 
+# What holds a step back.
+BlockedBy = Literal["limit", "breaker", "connection", "window", "policy_recheck", "approval", "paused", "due_time"]
+
+
 class Brake(TypedDict):
     """A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits."""
 
@@ -498,6 +502,29 @@ class Concern(TypedDict):
 ConcernObject = Literal["cluster", "dead_letters", "schedule", "queue", "operation"]
 
 
+class ControlSummary(TypedDict):
+    """The control plane in numbers."""
+
+    approval_age_ms: int
+    """Age of the oldest of them."""
+    awaiting_approval: int
+    """Plans that wait for approval."""
+    backlog: int
+    """Operations whose step is due."""
+    backlog_age_ms: int
+    """How long the oldest of these steps has been due."""
+    denials: dict[str, int]
+    """Plans of the last hour that are denied, and operations that are, by rule."""
+    drift_age_ms: int
+    """Age of the oldest drift that is not ignored."""
+    providers: list[ProviderInstance]
+    """All providers."""
+    resources: dict[str, int]
+    """Managed resources by `sync`; every state is listed."""
+    unknown_age_ms: int
+    """Age of the oldest call whose outcome is unknown."""
+
+
 class CreateOperation(TypedDict):
     """Body that begins an operation. Only `action` is required."""
 
@@ -647,6 +674,22 @@ class DeadLetterResults(TypedDict):
 
 # How a cron expression is read.
 Dialect = Literal["unix", "quartz", "eventbridge"]
+
+
+# A change that no plan made.
+Drift = TypedDict("Drift", {
+    "class": "DriftClass",
+    "fields": "list[PlanField]",
+    "kind": "DriftKind",
+    "since": "Instant",
+})
+
+
+# What is done about drift.
+DriftClass = Literal["automatic", "approval", "ignore", "quarantine"]
+
+# How a job differs from its manifest.
+DriftKind = Literal["modified", "disabled", "ineffective", "missing", "duplicate"]
 
 # What happens to a local time that does not exist.
 DstGap = Literal["run_after", "shift", "skip"]
@@ -1150,6 +1193,17 @@ class Lease(TypedDict):
     """W3C trace context of its creator."""
 
 
+class LeaseRef(TypedDict):
+    """How a worker names a lease."""
+
+    attempt: int
+    """Number of the attempt, from 1."""
+    execution_id: str
+    """Id of the execution."""
+    fencing_token: int
+    """Fencing token: grows with every new lease of the execution."""
+
+
 class Limit(TypedDict):
     """One bound, as served by `GET /v1/limits`."""
 
@@ -1208,7 +1262,11 @@ LostReason = Literal[
 # What one object should be.
 Manifest = TypedDict("Manifest", {
     "class": "NotRequired[str | None]",
+    "disabled": "NotRequired[bool | None]",
+    "drift": "NotRequired[DriftClass | None]",
     "expected_version": "NotRequired[int | None]",
+    "external_name": "NotRequired[str | None]",
+    "ignore_fields": "NotRequired[list[str] | None]",
     "kind": "ResourceKind | None",
     "name": "str",
     "orphan": "NotRequired[bool | None]",
@@ -1281,6 +1339,29 @@ class Moves(TypedDict):
     """By tenant, then by name."""
     next_cursor: str | None
     """Not all schedules were examined: repeat the dry run with this as `cursor`."""
+
+
+class Mutation(TypedDict):
+    """One call that a worker may make. It is on record as possibly applied."""
+
+    deadline_ms: int
+    """Give the call up so long after the report was sent."""
+    delete: bool
+    """Delete it; otherwise create or replace it."""
+    enabled: bool
+    """Whether it is switched on."""
+    fence: int
+    """Keep it, also after a deletion, and refuse lower ones. A repeat has the same."""
+    name: str
+    """The job."""
+    owner: str
+    """The marker to keep with it: one word."""
+    spec: Json
+    """Its whole definition."""
+    token: str
+    """Idempotency token, 32 hexadecimal digits. Calls with one token differ only in `deadline_ms`."""
+    version: int
+    """The version of the resource."""
 
 
 class NewToken(TypedDict):
@@ -1689,7 +1770,7 @@ class PolicyRules(TypedDict):
     """What must be true of the changes in scope."""
 
     allowed_commands: NotRequired[list[str] | None]
-    """Globs, one of which `payload.shell`, `payload.argv` (joined by blanks) or `http.url` must match."""
+    """Globs, one of which `payload.shell`, `payload.argv` (joined by blanks), `http.url`, `sql` or `command` must match."""
     allowed_names: NotRequired[list[str] | None]
     """Globs, one of which the manifest's `name` must match."""
     allowed_providers: NotRequired[list[str] | None]
@@ -1702,6 +1783,8 @@ class PolicyRules(TypedDict):
     """Most changes of one plan."""
     max_deletes: NotRequired[int | None]
     """Most deletions and releases of one plan."""
+    max_in_flight: NotRequired[dict[str, int] | None]
+    """Most concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`."""
     max_percent: NotRequired[int | None]
     """Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more."""
     max_resources: NotRequired[int | None]
@@ -1860,6 +1943,97 @@ class Problem(TypedDict):
     """A URI reference that names the code, below `/docs`."""
 
 
+class ProviderInstance(TypedDict):
+    """A provider, and how it is doing."""
+
+    action: str | None
+    """What to do; `null`: nothing."""
+    breaker: BrakeState | None
+    """The state of its brake; `null`: it has none."""
+    name: str
+    """The `name` of its manifest."""
+    paused: bool
+    """Its queue is paused."""
+    queue: str
+    """Name of its queue, and of the schedule of its scans in the tenant `sys`."""
+    resolved_total: int
+    """Those whose answer was lost, and whose outcome an observation told."""
+    resolved_total_ms: int
+    """Time from these calls to these observations, in sum."""
+    scan_error: str | None
+    """Why its last scan was incomplete."""
+    sent_total: int
+    """Calls that were allowed, since it was created."""
+    stale: bool
+    """Its last scan was incomplete, or none was complete for three scan periods."""
+    throttled_total: int
+    """Those that it throttled."""
+    type: ProviderType
+    """What it is."""
+    unmanaged: int
+    """Jobs without a manifest in its last complete scan."""
+    watermark: Instant | None
+    """When its last complete scan began."""
+
+
+class ProviderJob(TypedDict):
+    """A job as a provider has it."""
+
+    changed_at: NotRequired[Instant | None]
+    """When the last mutation took effect, by the provider's clock."""
+    duplicate: NotRequired[bool | None]
+    """Another job has the same name."""
+    enabled: bool
+    """Whether it is switched on."""
+    fence: NotRequired[int | None]
+    """`fence` of the last mutation; `null`: none is kept."""
+    last_run_at: NotRequired[Instant | None]
+    """When its latest run began, by the provider's clock; `null`: it has none, or no history is kept."""
+    name: str
+    """Its name at the provider."""
+    owner: NotRequired[str | None]
+    """`owner` of the last mutation; `null`: it has no marker."""
+    problem: NotRequired[str | None]
+    """Why the provider will not run it."""
+    spec: NotRequired[Json]
+    """Its definition, in the form of a manifest's `spec`. In answers `null` if the token does not see payloads."""
+
+
+class ProviderSpec(TypedDict):
+    """The `spec` of a manifest of kind `Provider`. Addresses and credentials are in the worker's configuration, under
+    the same name.
+    """
+
+    breaker: NotRequired[Brake | None]
+    """The brake of its queue; left out: one with the defaults."""
+    cluster: NotRequired[str | None]
+    """The cluster that it is part of, for caps of policies."""
+    max_in_flight: NotRequired[int | None]
+    """Most steps at once; left out: 4."""
+    rate: NotRequired[Rate | None]
+    """How many attempts may begin in a span of time; left out: no bound."""
+    scan_every: NotRequired[Span | None]
+    """Time between two scans; left out: 5 min."""
+    send_deadline: NotRequired[Span | None]
+    """How long a call may take; left out: 10 s."""
+    settle: NotRequired[Span | None]
+    """How long after that it may still take effect or become visible; left out: 5 s."""
+    soak: NotRequired[Span | None]
+    """How long a move from or to it keeps the old job; left out: 10 min."""
+    time_zone: NotRequired[str | None]
+    """In which it reads cron expressions; left out: UTC."""
+    token_ttl: NotRequired[Span | None]
+    """How long a call may be repeated with its token; left out: always, because writes are idempotent."""
+    type: ProviderType | None
+    """What it is."""
+    unknown_budget: NotRequired[Span | None]
+    """How long an outcome may stay unknown before the resource is quarantined; left out: 30 min."""
+
+
+# What a provider is. It decides which `spec` its schedules may have.
+ProviderType = Literal["worker", "http", "pg_cron", "crontab"]
+
+
 class PutTzdata(TypedDict):
     """Body of `PUT /v1/tzdata`: a release of the IANA time zone database."""
 
@@ -1867,6 +2041,10 @@ class PutTzdata(TypedDict):
     """Its name, such as `2026f`."""
     zones: dict[str, str]
     """TZif files in base64, by the names of their zones. A zone that is left out stays as it is."""
+
+
+# Why nothing is sent for a resource.
+QuarantineCause = Literal["conflict", "flapping", "unresolved", "drift"]
 
 
 class Queue(TypedDict):
@@ -1968,6 +2146,21 @@ class Rate(TypedDict):
     """Grants allowed in `per`: 1 to 1,000,000."""
     per: Span
     """Length of time that `count` belongs to: 1 ms to 24 h. From 1ms to 1d."""
+
+
+class ReconciliationCheckpoint(TypedDict):
+    """What is known of a job at its provider."""
+
+    adapter_version: str | None
+    """Who saw it."""
+    external_name: str
+    """Its name there."""
+    observed_hash: str | None
+    """SHA-256 of what was seen; `null`: no job."""
+    observed_version: int
+    """The version that was last verified; 0: none."""
+    updated_at: Instant | None
+    """When it was last seen, alone or by a complete scan."""
 
 
 class ReleaseItem(TypedDict):
@@ -2120,8 +2313,96 @@ class Reschedule(TypedDict):
     """Why, in words for people; at most 1 KiB."""
 
 
-# What a manifest describes. A kind depends only on those before it.
-ResourceKind = Literal["Tenant", "Queue", "Calendar", "Schedule", "Policy"]
+# What an operator asks for a resource at a provider.
+ResourceAction = Literal["reconcile", "repair", "approve", "undo", "abandon", "pause", "resume"]
+
+
+class ResourceHealth(TypedDict):
+    """Whether a resource is as its manifest says, and what to do if not."""
+
+    action: str | None
+    """What to do; `null`: nothing."""
+    collection: str
+    """The collection that manages it."""
+    drift: Drift | None
+    """How it differs."""
+    flaps: int
+    """Automatic repairs in the last hour."""
+    fresh: bool
+    """It was observed within three scan periods."""
+    observed: ReconciliationCheckpoint | None
+    """What was last seen at the provider; `null` for this scheduler's own objects."""
+    operation: ResourceOperation | None
+    """Its latest operation."""
+    paused_until: Instant | None
+    """Nothing is sent for it until then."""
+    provider: str
+    """Where its manifest wants it."""
+    quarantine: QuarantineCause | None
+    """Why nothing is sent for it."""
+    resource: str
+    """Kind and name, such as `Schedule/billing/close-day`."""
+    spec_hash: str
+    """SHA-256 of the desired state."""
+    sync: SyncState
+    """All of this in a word."""
+    updated: Attribution
+    """Who applied that version."""
+    version: int
+    """The desired version."""
+
+
+# What a manifest describes.
+ResourceKind = Literal["Tenant", "Queue", "Calendar", "Schedule", "Policy", "Provider"]
+
+
+class ResourceOperation(TypedDict):
+    """The steps that bring one resource to one version."""
+
+    approvals: list[Attribution]
+    """Those of its plan, and its own."""
+    approvals_missing: int
+    """Approvals that it still needs."""
+    attempt: int
+    """Calls made for that step."""
+    blocked: BlockedBy | None
+    """What holds it back."""
+    created_at: Instant
+    """When it began."""
+    cut_at: Instant | None
+    """Of a move: due times up to this belong to the source, later ones to the target."""
+    execution_id: str | None
+    """The execution of its step, in the tenant `sys`."""
+    last_error: str | None
+    """The provider's last error; `null` also if the token does not see payloads."""
+    may_have_applied: bool
+    """A call was allowed, and no observation has told its outcome."""
+    missed: int
+    """Of a move between two outside providers: due times after the cut that passed before the target was enabled."""
+    next_at: Instant | None
+    """Its step does not begin before: the end of a hold or a soak."""
+    operation_id: str
+    """Never used again."""
+    plan_id: str
+    """The plan that wrote the version."""
+    policy_version: int
+    """Version of the set of policies by which it was last evaluated."""
+    prior_version: int
+    """The version that was verified before it; 0: none."""
+    purpose: StepPurpose
+    """Why it exists."""
+    request_hash: str
+    """SHA-256 of the call of its step; the first half is the token."""
+    resource_version: int
+    """The version that it brings about."""
+    source: str | None
+    """The provider that a move leaves."""
+    status: StepStatus
+    """Where it stands."""
+    step: int
+    """The present one, from 1."""
+    steps: list[StepKind]
+    """In order."""
 
 
 class ResourceSpec(TypedDict):
@@ -2130,7 +2411,7 @@ class ResourceSpec(TypedDict):
     collection: str
     """The collection that manages it."""
     desired_state: Manifest
-    """Its manifest, without defaults. `spec` is `null` for a schedule if the token does not see payloads."""
+    """Its manifest, without defaults. `spec` is `null` for a schedule or a provider if the token does not see payloads."""
     drift: Attribution | None
     """The first forced edit of this version; `null`: there was none."""
     held_until: Instant | None
@@ -2327,6 +2608,28 @@ RuleEffect = Literal["deny", "wait", "approval"]
 
 # How the executions in `after` must end.
 RunIf = Literal["succeeded", "failed", "ended"]
+
+
+class ScanAnswer(TypedDict):
+    """What the server made of a scan."""
+
+    complete: bool
+    """It moved the watermark."""
+    suspects: int
+    """Resources that look changed, and are observed one by one now."""
+
+
+class ScanReport(TypedDict):
+    """The result of an execution of kind `sys.scan`: exactly one of `jobs` and `error`. It ends the lease."""
+
+    error: NotRequired[str | None]
+    """Why not all could be read."""
+    jobs: NotRequired[list[ProviderJob] | None]
+    """Every job of the provider, from all pages."""
+    lease: LeaseRef
+    """The lease of the scan."""
+    worker_id: str
+    """Id of the worker, as in its claims."""
 
 
 class Schedule(TypedDict):
@@ -2548,6 +2851,23 @@ class ScheduleStatus(TypedDict):
     """What in its rule may surprise."""
 
 
+# What came of a call to a provider.
+SendOutcome = Literal["unknown", "applied", "rejected", "throttled", "superseded"]
+
+
+class SendResult(TypedDict):
+    """What came of one call."""
+
+    detail: NotRequired[str | None]
+    """The provider's answer, or the error. The audit log gets only its hash."""
+    outcome: SendOutcome
+    """If in doubt, `unknown`."""
+    request_id: NotRequired[str | None]
+    """The provider's id of the request."""
+    retry_after_ms: NotRequired[int | None]
+    """With `throttled`: the whole provider rests so long, at most an hour. Left out: only this step waits."""
+
+
 class SignedOff(TypedDict):
     """Answer to a sign-off."""
 
@@ -2570,6 +2890,64 @@ class SteerOperation(TypedDict):
 
     reason: NotRequired[str | None]
     """Why, in words for people; at most 1 KiB."""
+
+
+class SteerResource(TypedDict):
+    """Body of `:steer` of a resource."""
+
+    action: ResourceAction | None
+    """What to do."""
+    reason: NotRequired[str | None]
+    """Why, for the audit log."""
+    until: NotRequired[Instant | None]
+    """When a `pause` ends; left out: in 24 h."""
+
+
+class StepAnswer(TypedDict):
+    """What the worker does next."""
+
+    send: Mutation | None
+    """Make this call once, observe, and report again. `null`: send nothing; the lease is over."""
+
+
+# What one step of an operation does.
+StepKind = Literal[
+    "put",
+    "disable",
+    "delete",
+    "create_target",
+    "verify_target",
+    "disable_source",
+    "enable_target",
+    "soak",
+    "delete_source",
+]
+
+# Why an operation exists.
+StepPurpose = Literal["apply", "delete", "repair", "move", "undo"]
+
+
+class StepReport(TypedDict):
+    """What a worker has just observed: exactly one of `job`, `absent` and `error`."""
+
+    absent: NotRequired[bool | None]
+    """The provider says that there is no such job."""
+    adapter_version: NotRequired[str | None]
+    """Name and version of the adapter."""
+    error: NotRequired[str | None]
+    """Why it could not be read."""
+    job: NotRequired[ProviderJob | None]
+    """The job is there."""
+    lease: LeaseRef
+    """The lease of the step."""
+    sent: NotRequired[SendResult | None]
+    """In the second report: what came of the call before this observation."""
+    worker_id: str
+    """Id of the worker, as in its claims."""
+
+
+# Where an operation on a resource stands.
+StepStatus = Literal["queued", "blocked", "sending", "unknown", "succeeded", "failed", "cancelled"]
 
 
 class SubmitBatch(TypedDict):
@@ -2644,6 +3022,21 @@ class SubmitResult(TypedDict):
     """`created`, `existing`, `replaced`; `null` when refused."""
     result: ItemStatus
     """Status and, when refused, why."""
+
+
+# Whether a resource is as its manifest says.
+SyncState = Literal[
+    "in_sync",
+    "pending",
+    "deleting",
+    "unknown",
+    "failed",
+    "drifted",
+    "missing",
+    "duplicate",
+    "quarantined",
+    "stale",
+]
 
 
 class Tenant(TypedDict):
@@ -3065,10 +3458,31 @@ class PolicyVersionPage(TypedDict):
     next_cursor: str | None
 
 
+class ProviderInstancePage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[ProviderInstance]
+    next_cursor: str | None
+
+
+class ProviderJobPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[ProviderJob]
+    next_cursor: str | None
+
+
 class QueuePage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
     items: list[Queue]
+    next_cursor: str | None
+
+
+class ResourceHealthPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[ResourceHealth]
     next_cursor: str | None
 
 
@@ -3290,6 +3704,41 @@ class Calls:
         10 s; with `until_idle` after 50 s).
         """
         return self.call("POST", "/v1/dev/clock:advance", body, query={"dry_run": dry_run})
+
+    def list_drift(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        collection: str | None = None,
+        provider: str | None = None,
+        sync: str | None = None,
+    ) -> ResourceHealthPage:
+        """Lists the health of resources."""
+        return self.call(
+            "GET",
+            "/v1/drift",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "collection": collection,
+                "provider": provider,
+                "sync": sync,
+            },
+        )
+
+    def get_control_summary(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ControlSummary:
+        """Counts drift, operations and plans that wait."""
+        return self.call("GET", "/v1/drift:summary", query={"consistency": consistency, "min_index": min_index})
 
     def poll_events(
         self,
@@ -3749,6 +4198,37 @@ class Calls:
         """Says what a policy would have said of the latest plans; stores nothing."""
         return self.call("POST", "/v1/policies:test", body, query={"consistency": consistency, "min_index": min_index})
 
+    def list_providers(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ProviderInstancePage:
+        """Lists providers."""
+        return self.call(
+            "GET",
+            "/v1/providers",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def list_unmanaged_jobs(
+        self,
+        provider: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ProviderJobPage:
+        """Lists the jobs without a manifest that the last complete scan found."""
+        return self.call(
+            "GET",
+            f"/v1/providers/{_part(provider)}/unmanaged",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
     def list_queues(
         self,
         *,
@@ -3853,6 +4333,10 @@ class Calls:
         """Asks for work of one queue, waiting for it if need be."""
         return self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body, query={"dry_run": dry_run})
 
+    def report_scan(self, queue: str, body: ScanReport, *, dry_run: bool | None = None) -> ScanAnswer:
+        """For the worker of a provider: reports all its jobs."""
+        return self.call("POST", f"/v1/queues/{_part(queue)}/scans:report", body, query={"dry_run": dry_run})
+
     def queue_stats(
         self,
         queue: str,
@@ -3866,6 +4350,10 @@ class Calls:
             f"/v1/queues/{_part(queue)}/stats",
             query={"consistency": consistency, "min_index": min_index},
         )
+
+    def report_step(self, queue: str, body: StepReport, *, dry_run: bool | None = None) -> StepAnswer:
+        """For the worker of a provider: reports an observation, and asks whether to send."""
+        return self.call("POST", f"/v1/queues/{_part(queue)}/steps:report", body, query={"dry_run": dry_run})
 
     def get_queue_throttle(
         self,
@@ -3975,6 +4463,20 @@ class Calls:
             query={"consistency": consistency, "min_index": min_index},
         )
 
+    def get_resource_health(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ResourceHealth:
+        """Says whether a resource is as its manifest says."""
+        return self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}/health",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
     def list_resource_versions(
         self,
         resource: str,
@@ -3989,6 +4491,32 @@ class Calls:
             "GET",
             f"/v1/resources/{_part(resource)}/history",
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def accept_drift(self, resource: str, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
+        """Makes a plan by which the job as it is at its provider becomes the desired state."""
+        return self.call(
+            "POST",
+            f"/v1/resources/{_part(resource)}:accept",
+            query={"dry_run": dry_run, "reason": reason},
+        )
+
+    def steer_resource(
+        self,
+        resource: str,
+        body: SteerResource,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> ResourceHealth:
+        """Observes, repairs or pauses a schedule at a provider, or decides on its operation."""
+        return self.call(
+            "POST",
+            f"/v1/resources/{_part(resource)}:steer",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
         )
 
     def preview_retries(self, body: RetryPreview) -> RetryPreviewResult:

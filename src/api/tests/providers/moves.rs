@@ -187,3 +187,16 @@ async fn between_two_providers_what_nobody_could_run_is_counted() {
     assert!(other.jobs["a"]["enabled"] == true && !running.site.jobs.contains_key("a"));
     assert_eq!(other.health().await["operation"]["missed"], 2);
 }
+
+#[tokio::test]
+async fn a_schedule_that_is_paused_during_its_move_starts_nowhere() {
+    let Running { mut site, .. } = Running::moving(native(), job("a", "x"), false).await;
+    let path = "/v1/tenants/default/schedules/a";
+    site.admin
+        .ask("POST", &format!("{path}:pause"), Value::Null)
+        .await
+        .must(200);
+    site.work(0).await;
+    assert!(site.jobs.is_empty());
+    assert_eq!(site.admin.get(path).await["status"]["state"], "paused");
+}
