@@ -269,6 +269,16 @@ fields! {
     }
     QueueDefaults { priority: PRIORITY, }
     QueueRetention { succeeded: RETENTION_MS, other: RETENTION_MS, dead_lettered: RETENTION_MS, }
+    ProviderJob { fence: LIMIT_VALUE, }
+    ProviderSpec {
+        max_in_flight: CALLS_IN_FLIGHT,
+        send_deadline: SEND_DEADLINE_MS,
+        settle: PROVIDER_WAIT_MS,
+        token_ttl: PROVIDER_WAIT_MS,
+        unknown_budget: PROVIDER_WAIT_MS,
+        scan_every: SCAN_EVERY_MS,
+        soak: PROVIDER_WAIT_MS,
+    }
     Rate { count: RATE_COUNT, per: RATE_PER_MS, burst: RATE_COUNT, }
     ReleaseItem { delay_ms: RELEASE_DELAY_MS, reason: REASON_BYTES, }
     ReleaseLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
@@ -302,6 +312,7 @@ fields! {
         exclude_dates: EXCLUDE_DATES,
         calendars: RULE_CALENDARS,
     }
+    ScanReport { jobs: SCANNED_JOBS, }
     Schedule {
         schedule_id: NAME_CHARACTERS,
         description: DESCRIPTION_BYTES,
@@ -314,6 +325,7 @@ fields! {
     }
     ScheduleBatch { items: BATCH_ITEMS, }
     ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, }
+    SendResult { retry_after_ms: LIMIT_VALUE, }
     SubmitBatch { items: BATCH_ITEMS, }
     SubmitExecution {
         after: AFTER,

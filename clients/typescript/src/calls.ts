@@ -1973,21 +1973,21 @@ export interface ProviderSpec {
   max_in_flight?: number | null;
   /** How many attempts may begin in a span of time; left out: no bound. */
   rate?: Rate | null;
-  /** Time between two scans; left out: 5 min. */
+  /** From 1s to 1d. */
   scan_every?: Span | null;
-  /** How long a call may take; left out: 10 s. */
+  /** From 100ms to 10m. */
   send_deadline?: Span | null;
-  /** How long after that it may still take effect or become visible; left out: 5 s. */
+  /** From 0s to 30d. */
   settle?: Span | null;
-  /** How long a move from or to it keeps the old job; left out: 10 min. */
+  /** From 0s to 30d. */
   soak?: Span | null;
   /** In which it reads cron expressions; left out: UTC. */
   time_zone?: string | null;
-  /** How long a call may be repeated with its token; left out: always, because writes are idempotent. */
+  /** From 0s to 30d. */
   token_ttl?: Span | null;
   /** What it is. */
   type: ProviderType | null;
-  /** How long an outcome may stay unknown before the resource is quarantined; left out: 30 min. */
+  /** From 0s to 30d. */
   unknown_budget?: Span | null;
 }
 

@@ -137,6 +137,13 @@ impl Api {
         );
         let rest = sent
             .retry_after_ms
+            .map(|ms| {
+                issues.number(
+                    &At::Root.key("sent").key("retry_after_ms"),
+                    ms,
+                    &limits::LIMIT_VALUE,
+                )
+            })
             .filter(|ms| *ms > 0 && sent.outcome == SendOutcome::Throttled);
         let seen = StepObservation {
             job: body

@@ -73,7 +73,6 @@ impl Api {
             issues.add(&at, "invalid", "give either jobs or error");
         }
         let (listed, mut jobs) = (body.jobs.unwrap_or_default(), BTreeMap::new());
-        issues.length(&at, listed.len(), &limits::SCANNED_JOBS);
         for (index, job) in listed.into_iter().enumerate() {
             // No manifest could name the others.
             if (1..=limits::JOB_NAME_BYTES.longest()).contains(&job.name.len()) {

@@ -40,6 +40,15 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         "",
     ),
     ("CreatePlan", "/v1/plans", "{}", ""),
+    (
+        "ProviderSpec",
+        "/v1/plans",
+        r#"{"collection":"c","manifests":[{"kind":"Provider","name":"p","spec":{}}]}"#,
+        "/manifests/0/spec",
+    ),
+    ("ProviderJob", STEP, r#"{"job":{}}"#, "/job"),
+    ("SendResult", STEP, r#"{"sent":{}}"#, "/sent"),
+    ("ScanReport", "/v1/queues/q/scans:report", "{}", ""),
     ("TestPolicy", TEST, "{}", ""),
     ("PolicyRules", TEST, RULES, "/spec/rules"),
     ("Approvers", TEST, RULES, "/spec/rules/approvers"),
@@ -179,6 +188,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
     ("Timeouts", SCHEDULES, r#"{"timeouts":{}}"#, "/timeouts"),
     ("Unique", EXECUTIONS, r#"{"unique":{}}"#, "/unique"),
 ];
+const STEP: &str = "/v1/queues/q/steps:report";
 const TEST: &str = "/v1/policies:test";
 const RULES: &str = r#"{"spec":{"rules":{"approvers":{}}}}"#;
 const SCHEDULES: &str = "/v1/tenants/default/schedules";

@@ -2013,21 +2013,21 @@ class ProviderSpec(TypedDict):
     rate: NotRequired[Rate | None]
     """How many attempts may begin in a span of time; left out: no bound."""
     scan_every: NotRequired[Span | None]
-    """Time between two scans; left out: 5 min."""
+    """From 1s to 1d."""
     send_deadline: NotRequired[Span | None]
-    """How long a call may take; left out: 10 s."""
+    """From 100ms to 10m."""
     settle: NotRequired[Span | None]
-    """How long after that it may still take effect or become visible; left out: 5 s."""
+    """From 0s to 30d."""
     soak: NotRequired[Span | None]
-    """How long a move from or to it keeps the old job; left out: 10 min."""
+    """From 0s to 30d."""
     time_zone: NotRequired[str | None]
     """In which it reads cron expressions; left out: UTC."""
     token_ttl: NotRequired[Span | None]
-    """How long a call may be repeated with its token; left out: always, because writes are idempotent."""
+    """From 0s to 30d."""
     type: ProviderType | None
     """What it is."""
     unknown_budget: NotRequired[Span | None]
-    """How long an outcome may stay unknown before the resource is quarantined; left out: 30 min."""
+    """From 0s to 30d."""
 
 
 # What a provider is. It decides which `spec` its schedules may have.
