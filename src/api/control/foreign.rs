@@ -187,6 +187,11 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
             format!("is required for {what}, as text"),
         );
     }
+    check_job_name(&mut issues, kind, desired);
+    issues.finish()
+}
+
+fn check_job_name(issues: &mut Issues, kind: ProviderType, desired: &DesiredState) {
     let name = desired
         .foreign
         .as_ref()
@@ -205,7 +210,6 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
             "cron ignores such a file; use only letters, digits, '_' and '-' in external_name",
         );
     }
-    issues.finish()
 }
 
 impl Checker {
@@ -323,11 +327,8 @@ impl Review {
                 .as_ref()
                 .is_some_and(|before| provider::kind_of(before) != kind)
             {
-                return Err(wrong(
-                    "/type",
-                    "invalid",
-                    "cannot change; add another provider, and move the schedules",
-                ));
+                let detail = "cannot change; add another provider, and move the schedules";
+                return Err(wrong("/type", "invalid", detail));
             }
             self.providers.insert(name.name.clone(), kind);
         }

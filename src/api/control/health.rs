@@ -263,23 +263,27 @@ fn sync(row: &Reconciliation, status: StepStatus, is_fresh: bool) -> SyncState {
     }
 }
 
+fn way_out(cause: QuarantineCause, provider: &str) -> String {
+    match cause {
+        QuarantineCause::Conflict => format!(
+            "its job at {provider} belongs to somebody else: take it over with `punctual quarantine resolve`, or prune it"
+        ),
+        QuarantineCause::Flapping => format!(
+            "something keeps changing it at {provider}: stop that and run `punctual quarantine resolve`, or `punctual drift accept`"
+        ),
+        QuarantineCause::Unresolved => format!(
+            "a call to {provider} may have taken effect: look there, then run `punctual quarantine resolve` or `punctual resource abandon`"
+        ),
+        QuarantineCause::Drift => format!(
+            "it was changed at {provider}: find out why, then run `punctual quarantine resolve` or `punctual drift accept`"
+        ),
+    }
+}
+
 fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<String> {
     let (provider, _) = row.watched()?;
     if let Some(cause) = row.quarantine {
-        return Some(match cause {
-            QuarantineCause::Conflict => format!(
-                "its job at {provider} belongs to somebody else: take it over with `punctual quarantine resolve`, or prune it"
-            ),
-            QuarantineCause::Flapping => format!(
-                "something keeps changing it at {provider}: stop that and run `punctual quarantine resolve`, or `punctual drift accept`"
-            ),
-            QuarantineCause::Unresolved => format!(
-                "a call to {provider} may have taken effect: look there, then run `punctual quarantine resolve` or `punctual resource abandon`"
-            ),
-            QuarantineCause::Drift => format!(
-                "it was changed at {provider}: find out why, then run `punctual quarantine resolve` or `punctual drift accept`"
-            ),
-        });
+        return Some(way_out(cause, provider));
     }
     let finding = row
         .operation

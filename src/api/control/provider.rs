@@ -42,12 +42,8 @@ pub(super) fn kind_of(provider: &DesiredState) -> ProviderType {
         .unwrap_or_default()
 }
 
-fn converted(
-    name: &str,
-    spec: wire::ProviderSpec,
-) -> Result<(ProviderSettings, [ObjectWrite; 2]), Error> {
-    let (mut issues, at, base) = (Issues::default(), At::Root, defaults());
-    let queue = id(QueueId::new(&system::queue(name)))?;
+fn settings(issues: &mut Issues, spec: &wire::ProviderSpec) -> ProviderSettings {
+    let (at, base) = (At::Root, defaults());
     if spec.kind.is_none() {
         issues.add(
             &at.key("type"),
@@ -56,17 +52,17 @@ fn converted(
         );
     }
     if let Some(cluster) = &spec.cluster {
-        check_name(&mut issues, &at.key("cluster"), cluster);
+        check_name(issues, &at.key("cluster"), cluster);
     }
     let mut span = |field, given: Option<Span>, bound| {
         given.map(|given| issues.span(&at.key(field), given, bound))
     };
     let (wait, call) = (&limits::PROVIDER_WAIT_MS, &limits::SEND_DEADLINE_MS);
-    let settings = ProviderSettings {
+    ProviderSettings {
         kind: spec.kind.unwrap_or_default(),
-        cluster: spec.cluster,
+        cluster: spec.cluster.clone(),
         region: None,
-        time_zone: spec.time_zone,
+        time_zone: spec.time_zone.clone(),
         send_deadline: span(
             "send_deadline",
             spec.send_deadline.or(base.send_deadline),
@@ -95,7 +91,16 @@ fn converted(
                 .unwrap_or_default(),
             &limits::CALLS_IN_FLIGHT,
         ),
-    };
+    }
+}
+
+fn converted(
+    name: &str,
+    spec: wire::ProviderSpec,
+) -> Result<(ProviderSettings, [ObjectWrite; 2]), Error> {
+    let (mut issues, at) = (Issues::default(), At::Root);
+    let queue = id(QueueId::new(&system::queue(name)))?;
+    let settings = settings(&mut issues, &spec);
     let limited = QueueSpec {
         max_leased: Some(settings.max_in_flight.into()),
         rate: policy::rate(&mut issues, &at.key("rate"), spec.rate.as_ref()),

@@ -50,6 +50,50 @@ pub(super) fn observed(issues: &mut Issues, at: &At<'_>, job: wire::ProviderJob)
     }
 }
 
+fn observation(issues: &mut Issues, body: wire::StepReport) -> StepObservation {
+    if [
+        body.job.is_some(),
+        body.absent == Some(true),
+        body.error.is_some(),
+    ]
+    .into_iter()
+    .filter(|is| *is)
+    .count()
+        != 1
+    {
+        issues.add(
+            &At::Root.key("job"),
+            "invalid",
+            "give exactly one of job, absent and error",
+        );
+    }
+    let (outcome, sent) = (
+        body.sent.as_ref().map(|sent| sent.outcome),
+        body.sent.unwrap_or_default(),
+    );
+    let rest = sent
+        .retry_after_ms
+        .map(|ms| {
+            issues.number(
+                &At::Root.key("sent").key("retry_after_ms"),
+                ms,
+                &limits::LIMIT_VALUE,
+            )
+        })
+        .filter(|ms| *ms > 0 && sent.outcome == SendOutcome::Throttled);
+    StepObservation {
+        job: body
+            .job
+            .map(|job| observed(issues, &At::Root.key("job"), job)),
+        error: cut(body.error),
+        outcome,
+        detail: cut(sent.detail),
+        request_id: cut(sent.request_id),
+        retry_after: rest.map(|ms| Millis(ms).min(Millis::hours(1))),
+        adapter_version: cut(body.adapter_version),
+    }
+}
+
 /// Ends the checks of a report.
 pub(super) fn reporter(
     mut issues: Issues,
@@ -115,47 +159,7 @@ impl Api {
         call: &Call,
     ) -> Result<wire::StepAnswer, Error> {
         let (body, mut issues): (wire::StepReport, _) = (call.body()?, Issues::default());
-        if [
-            body.job.is_some(),
-            body.absent == Some(true),
-            body.error.is_some(),
-        ]
-        .into_iter()
-        .filter(|is| *is)
-        .count()
-            != 1
-        {
-            issues.add(
-                &At::Root.key("job"),
-                "invalid",
-                "give exactly one of job, absent and error",
-            );
-        }
-        let (outcome, sent) = (
-            body.sent.as_ref().map(|sent| sent.outcome),
-            body.sent.unwrap_or_default(),
-        );
-        let rest = sent
-            .retry_after_ms
-            .map(|ms| {
-                issues.number(
-                    &At::Root.key("sent").key("retry_after_ms"),
-                    ms,
-                    &limits::LIMIT_VALUE,
-                )
-            })
-            .filter(|ms| *ms > 0 && sent.outcome == SendOutcome::Throttled);
-        let seen = StepObservation {
-            job: body
-                .job
-                .map(|job| observed(&mut issues, &At::Root.key("job"), job)),
-            error: cut(body.error),
-            outcome,
-            detail: cut(sent.detail),
-            request_id: cut(sent.request_id),
-            retry_after: rest.map(|ms| Millis(ms).min(Millis::hours(1))),
-            adapter_version: cut(body.adapter_version),
-        };
+        let seen = observation(&mut issues, body.clone());
         let by = reporter(issues, call, &body.worker_id, &body.lease)?;
         let step = payload(&self.state(call), &by)?;
         let (resource, provider) = (

@@ -22,7 +22,7 @@ fn job(name: &str, sql: &str) -> Value {
 }
 
 fn policy(rules: Value) -> Value {
-    json!({"kind": "Policy", "name": "p", "spec": {"rules": rules}})
+    with(json!({"kind": "Policy", "name": "p"}), "spec.rules", rules)
 }
 
 /// A provider and its worker.

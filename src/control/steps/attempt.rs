@@ -253,6 +253,12 @@ impl Machine<'_> {
             self.row.subject_mut().is_ours = true;
             return Ok(Some(sent));
         }
+        self.unapplied(attempt, &sent).map(|()| None)
+    }
+
+    /// What follows from a call that had no effect; an error ends the attempt.
+    fn unapplied(&mut self, attempt: &Attempt<'_>, sent: &SentMutation) -> Result<(), Next> {
+        let job = attempt.seen.job.as_ref();
         self.note(
             "step.unapplied",
             &format!(
@@ -279,7 +285,7 @@ impl Machine<'_> {
                 operation.token_at = operation.token_at.filter(|_| operation.attempt > 0);
                 Err(self.block(BlockedBy::Limit, attempt.seen.retry_after))
             }
-            _ => Ok(None),
+            _ => Ok(()),
         }
     }
 

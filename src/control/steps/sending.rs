@@ -64,11 +64,8 @@ impl Machine<'_> {
     }
 
     pub(super) fn send(&mut self, attempt: &mut Attempt<'_>, step: StepKind) -> Next {
-        let (settings, operation, job) = (
-            &attempt.provider.settings,
-            &self.row.operation,
-            attempt.seen.job.as_ref(),
-        );
+        let (settings, operation) = (&attempt.provider.settings, &self.row.operation);
+        let job = attempt.seen.job.as_ref();
         if u64::from(operation.attempt) >= limits::STEP_ATTEMPTS.max {
             return self.fail("no call took effect, and the attempts are used up");
         }

@@ -194,6 +194,25 @@ impl World {
         }
     }
 
+    fn call_and_observe(&mut self, worker: &mut Worker) -> StepObservation {
+        let outcome = worker
+            .call
+            .take()
+            .map(|call| self.call(worker.place.clone(), call));
+        let error = self.mishap(8).then(String::new);
+        let job = self
+            .jobs
+            .get(&worker.place)
+            .and_then(|kept| kept.1.clone())
+            .filter(|_| error.is_none());
+        StepObservation {
+            job,
+            error,
+            outcome,
+            ..StepObservation::default()
+        }
+    }
+
     fn work(&mut self, i: usize) {
         let before = self.rows[i].clone();
         if before.step().is_none() {
@@ -206,22 +225,7 @@ impl World {
             place,
             call: None,
         });
-        let outcome = worker
-            .call
-            .take()
-            .map(|call| self.call(worker.place.clone(), call));
-        let error = self.mishap(8).then(String::new);
-        let job = self
-            .jobs
-            .get(&worker.place)
-            .and_then(|kept| kept.1.clone())
-            .filter(|_| error.is_none());
-        let seen = StepObservation {
-            job,
-            error,
-            outcome,
-            ..StepObservation::default()
-        };
+        let seen = self.call_and_observe(&mut worker);
         // The policies may have changed again since the leader evaluated them.
         let evaluation = Some(if self.mishap(4) {
             Evaluation::default()
@@ -260,7 +264,8 @@ impl World {
             .may_have_applied
             .filter(|_| unresolved.is_none() || next == Next::Send)
         {
-            let is_answered = outcome
+            let is_answered = seen
+                .outcome
                 .or(old.outcome)
                 .is_some_and(|outcome| outcome != SendOutcome::Unknown);
             let is_seen = seen.job.is_some_and(|job| job.fence == Some(old.fence));

@@ -25,7 +25,7 @@ use punctual_model::provider::{
     CallsInFlight, ExternalName, ProviderInstance, Reconciliation, StepKind, StepPurpose,
     StepStatus,
 };
-use punctual_model::schedule::ScheduleState;
+use punctual_model::schedule::{ScheduleState, ScheduleStatus};
 use punctual_model::throttle::ThrottleSpec;
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
@@ -179,6 +179,25 @@ impl Apply for ReportStep {
     }
 }
 
+/// Why a move must not go on, by this scheduler's side of it.
+fn objection(row: &Reconciliation, status: Option<&ScheduleStatus>) -> Option<&'static str> {
+    let step = row
+        .step()
+        .filter(|_| row.operation.purpose == StepPurpose::Move)?;
+    if row.site.address().is_some() {
+        let has_stopped = step == StepKind::DisableSource && status?.state != ScheduleState::Active;
+        return has_stopped
+            .then_some("the schedule was paused or has ended, and must not start elsewhere");
+    }
+    let is_sound = status.is_some_and(|status| match step {
+        StepKind::CreateTarget | StepKind::VerifyTarget => {
+            matches!(status.state, ScheduleState::Paused(_))
+        }
+        _ => status.dead_lettered == 0,
+    });
+    (!is_sound).then_some("the new schedule has a dead letter, or was changed by hand")
+}
+
 /// Does what a step of a move asks of this scheduler's own schedule. The plan has created a target, paused.
 fn native(
     context: &mut Context<'_>,
@@ -197,6 +216,10 @@ fn native(
         context.tenant(&tenant).unwrap_or(crate::apply::NO_TENANT),
         &id,
     )?;
+    if let Some(why) = objection(machine.row, present.as_ref().map(|(_, status)| status)) {
+        machine.undo(why);
+        return Ok(Next::Done);
+    }
     let pause = PauseSchedule {
         tenant: tenant.clone(),
         id: id.clone(),
@@ -207,23 +230,7 @@ fn native(
         machine.row.site.address().is_none(),
         &mut machine.row.operation,
     );
-    let is_sound = present.as_ref().is_some_and(|(_, status)| match step {
-        StepKind::CreateTarget | StepKind::VerifyTarget => {
-            matches!(status.state, ScheduleState::Paused(_))
-        }
-        _ => status.dead_lettered == 0,
-    });
     match (step, present, resume) {
-        _ if is_target && !is_sound && operation.purpose == StepPurpose::Move => {
-            machine.undo("the new schedule has a dead letter, or was changed by hand");
-            return Ok(Next::Done);
-        }
-        (StepKind::DisableSource, Some((_, status)), _)
-            if operation.purpose == StepPurpose::Move && status.state != ScheduleState::Active =>
-        {
-            machine.undo("the schedule was paused or has ended, and must not start elsewhere");
-            return Ok(Next::Done);
-        }
         (StepKind::DisableSource, present, _) => {
             if present
                 .and_then(|(_, status)| status.next)
