@@ -93,6 +93,11 @@ fn wrong_clocks_with_one_voter_down_move_no_time() {
 }
 
 #[test]
+fn a_silent_leader_is_replaced_when_its_lease_ends() {
+    bears(Ill::VanishedLeader);
+}
+
+#[test]
 fn clocks_that_are_set_bend_no_time() {
     bears(Ill::ClocksSetBack);
 }

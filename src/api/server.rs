@@ -160,11 +160,7 @@ pub async fn serve(
             () = &mut stop => break,
             accepted = next => accepted,
         };
-        let serving = connection(Arc::clone(&shared), stream, &graceful);
-        let task = async move {
-            serving.await;
-            drop(permit);
-        };
+        let task = connection(Arc::clone(&shared), (stream, permit), &graceful);
         let _detached = shared.api.runtime.spawn("http connection", Box::pin(task));
     }
     drop(listener);
@@ -211,7 +207,7 @@ async fn place(connections: &Connections, places: &Arc<Semaphore>) -> Option<Own
 
 fn connection(
     shared: Arc<Shared>,
-    stream: TcpStream,
+    (stream, place): (TcpStream, Option<OwnedSemaphorePermit>),
     graceful: &GracefulShutdown,
 ) -> impl Future<Output = ()> + Send + use<> {
     if let Err(error) = stream.set_nodelay(true) {
@@ -220,10 +216,12 @@ fn connection(
     let opened = shared.connections.open();
     let watcher = graceful.watcher();
     async move {
+        let _until_the_end = place;
         let serving = async {
             match &shared.tls {
                 None => requests(&shared, stream, &opened, watcher).await,
-                Some(tls) => secured(&shared, tls, stream, &opened, watcher).await,
+                // Its state is many times that of a plain one, and would lie in each task.
+                Some(tls) => Box::pin(secured(&shared, tls, stream, &opened, watcher)).await,
             }
         };
         tokio::select! {
@@ -246,7 +244,7 @@ async fn secured(
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first.first() != Some(&HANDSHAKE) {
             // Read first: a socket that closes with unread bytes takes the answer back.
-            let _its_head = stream.read(&mut [0; 16_384]).await?;
+            let _its_head = stream.read(&mut vec![0; 16_384]).await?;
             stream.write_all(&reading::not_secured()).await?;
             stream.shutdown().await?;
             return Err(std::io::Error::other("it does not speak TLS"));
@@ -259,7 +257,7 @@ async fn secured(
         shaken = tokio::time::timeout(shared.config.first_byte, shaking) => shaken,
     };
     match shaken {
-        Ok(Ok((stream, true))) => streams::serve(shared, stream, opened, watcher).await,
+        Ok(Ok((stream, true))) => Box::pin(streams::serve(shared, stream, opened, watcher)).await,
         Ok(Ok((stream, false))) => requests(shared, stream, opened, watcher).await,
         Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake failed"),
         Err(_) => tracing::debug!("a TLS handshake took too long"),

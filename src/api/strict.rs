@@ -288,7 +288,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Wrap<'_, V> {
             place: &self.place,
             known: self.known,
             owner: self.owner,
-            bound: self.place.bound(),
+            // The members of a struct are bounded by their names: no need to search the table.
+            bound: match self.known.is_empty() {
+                false => &limits::BATCH_ITEMS,
+                true => self.place.bound(),
+            },
             seen: BTreeSet::new(),
             name: Text::Borrowed(""),
             notes: self.notes,

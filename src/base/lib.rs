@@ -16,6 +16,7 @@ pub mod fault;
 pub mod framing;
 pub mod ids;
 pub mod limits;
+pub mod pace;
 pub mod record;
 pub mod rt;
 pub mod rule;

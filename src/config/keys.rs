@@ -399,7 +399,7 @@ pub const KEYS: &[Key] = &[
         get: |c| span_of(c.raft.election_min),
         ..key(
             "raft.election_min",
-            &["Shortest silence of the leader after which a node stands for election."],
+            &["Shortest wait before a node stands again, when nobody has won an election."],
         )
     },
     Key {
@@ -411,7 +411,7 @@ pub const KEYS: &[Key] = &[
         ..key(
             "raft.election_max",
             &[
-                "Longest such silence. Replacing a machine that vanished takes about twice this; a process that",
+                "Longest such wait, and the silence after which a leader is replaced. One whose process has",
                 "ended is replaced at once.",
             ],
         )

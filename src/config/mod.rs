@@ -165,14 +165,14 @@ impl LogFormat {
     }
 }
 
-/// Elections. A machine that vanished is replaced after about twice `election_max`.
+/// Elections. A machine that vanished is replaced after `election_max`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftConfig {
     /// Pause between two heartbeats of the leader; below half of `election_min`.
     pub heartbeat: Duration,
-    /// Shortest silence after which a node stands for election.
+    /// Shortest wait before a node stands again.
     pub election_min: Duration,
-    /// Longest such silence; above `election_min`.
+    /// Longest such wait; above `election_min`.
     pub election_max: Duration,
 }
 

@@ -223,7 +223,8 @@ impl Leader {
 impl Leader {
     /// Carries commands into the log (API lane), in order, several to an entry where they fit. Answers by position.
     pub async fn submit(&self, commands: Vec<Envelope>) -> Result<Vec<Answer>, Unavailable> {
-        let packed: Result<Vec<Parcel>, String> = commands.iter().map(Parcel::pack).collect();
+        // Each is freed now, while it is in the cache, and not after the commit.
+        let packed: Result<Vec<_>, _> = commands.into_iter().map(|it| Parcel::pack(&it)).collect();
         let parcels = packed.map_err(Unavailable::TooLarge)?;
         if parcels.is_empty() {
             return Ok(Vec::new());

@@ -28,6 +28,7 @@ pub mod expiry;
 pub mod fair;
 pub mod figures;
 pub mod firing;
+mod gathering;
 pub mod handle;
 pub mod hour;
 pub mod inbox;

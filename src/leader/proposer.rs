@@ -1,6 +1,6 @@
 //! Lanes in front of the log: what goes into the next entry, and what is under way.
 //!
-//! Purpose: natural batching without a timer. Callers: the office.
+//! Purpose: batching that grows with the load. Callers: the office.
 //! Invariants:
 //! 1. Each lane is first in, first out. The urgent lane (firing, leases) goes first; the API lane keeps a quarter of
 //!    every entry, so that neither starves the other.
@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 
+use crate::gathering::Gathering;
 use punctual_model::command::Envelope;
 use punctual_model::command::codec::Frame;
 
@@ -67,6 +68,7 @@ pub struct Lanes<O> {
     urgent: VecDeque<Queued<O>>,
     api: VecDeque<Queued<O>>,
     bytes: usize,
+    pub(crate) gathering: Gathering,
 }
 
 impl<O> Default for Lanes<O> {
@@ -75,6 +77,7 @@ impl<O> Default for Lanes<O> {
             urgent: VecDeque::new(),
             api: VecDeque::new(),
             bytes: 0,
+            gathering: Gathering::default(),
         }
     }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use crate::config::{ClockMode, ServeConfig};
 use crate::node::certificates::Certificates;
@@ -98,7 +99,7 @@ pub(super) async fn serve(
         config: api_config(&config, disk_reserve(&config, data.path())),
     });
     api.show(Arc::new(Console::default()));
-    late.set(Arc::new(Forwarded::new(Arc::clone(&api))));
+    late.set(Arc::new(Forwarded::new(Arc::clone(&api))), &rt);
     let calls = HttpCalls::start(&config, &api, &rt)
         .map_err(|error| NodeError::Config(format!("http_calls: {error}")))?;
     let tending = Arc::clone(&api).tend_access(first);
@@ -333,21 +334,33 @@ fn announce_joining(config: &ServeConfig) {
     );
 }
 
-/// Forwards arrive as soon as Raft runs; the API comes a moment later.
+/// Forwards arrive as soon as Raft runs, on its thread; the API comes a moment later, and answers on its own.
 #[derive(Default)]
-struct LateForwards(OnceLock<Arc<dyn ForwardHandler>>);
+struct LateForwards(OnceLock<(Arc<dyn ForwardHandler>, Arc<dyn Runtime>)>);
 
 impl LateForwards {
-    fn set(&self, handler: Arc<dyn ForwardHandler>) {
-        let _set_once = self.0.set(handler);
+    fn set(&self, handler: Arc<dyn ForwardHandler>, rt: &Arc<dyn Runtime>) {
+        let _set_once = self.0.set((handler, Arc::clone(rt)));
     }
 }
 
 impl ForwardHandler for LateForwards {
     fn handle(&self, from: u64, request: Bytes) -> BoxFuture<'static, Bytes> {
-        match self.0.get() {
-            Some(handler) => handler.handle(from, request),
-            None => Box::pin(std::future::ready(forward::not_yet())),
-        }
+        let Some((handler, rt)) = self.0.get() else {
+            return Box::pin(std::future::ready(forward::not_yet()));
+        };
+        let (answering, (tx, rx)) = (handler.handle(from, request), oneshot::channel());
+        let answering = Box::pin(async move {
+            let _caller_gone = tx.send(answering.await);
+        });
+        let task = AbortOnDrop::from(rt.spawn("forwarded", answering));
+        Box::pin(async move {
+            let _ends_with_its_caller = task;
+            match rx.await {
+                Ok(answer) => answer,
+                // The process is ending: the closed connection tells the caller that the outcome is unknown.
+                Err(_) => std::future::pending().await,
+            }
+        })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Purpose: [`run`] opens the data directory, starts Raft, the leader loop and the API, and ends them in order.
 //! Callers: `cli::serve`. Invariants:
-//! 1. Raft and apply run on threads of their own, so that API work never delays a heartbeat.
+//! 1. Raft and apply run on a thread of their own, so that API work never delays a heartbeat.
 //! 2. A fault on the Raft path, a state that cannot be read while others have it, or a panic anywhere, ends the process: a
 //!    supervisor starts it again, and recovery is the ordinary start.
 //! 3. Stop order: not ready → leadership handed over → connections drained → Raft stopped → state flushed.
@@ -86,7 +86,8 @@ pub fn run(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
     let data = DataDir::lock(&config.data_dir)?;
     punctual_store::log::diverged::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    let raft_threads = runtime("raft", threads.clamp(2, 4))?;
+    // An entry passes through half a dozen tasks, one after the other: a second thread would be woken at each step.
+    let raft_threads = runtime("raft", 1)?;
     // A core is left to Raft and the log: one more thread here would mostly wake up to steal.
     let api_threads = runtime("api", (threads - 1).clamp(1, 8))?;
     if !config.dev {

@@ -1,10 +1,12 @@
-//! Replacing a leader whose process has ended at once, instead of after its time-out.
+//! Replacing a leader sooner than the library would: at once when its process has ended, else when its lease has.
 //!
 //! Purpose: a process that ends closes its connections, and its machine refuses new ones. Followers see that within a
-//! millisecond; to notice the silence takes them most of a second. Callers: [`super::node`] starts it.
+//! millisecond; of a machine that vanishes they notice only the silence, and the library would wait for a drawn time-out on top
+//! of the lease. Callers: [`super::node`] starts it.
 //! Invariants:
 //! 1. This is about time only. Votes are asked for, given and counted as always, and no read relies on a leader's lease.
-//! 2. A leader that lives is replaced only if the network tells a majority that it has ended: it refuses the pre-vote, and
+//! 2. A leader that lives is replaced only if the network tells a majority that it has ended, or they have not heard
+//!    it for a whole lease: it refuses the pre-vote, and
 //!    so does everybody who was not told.
 //! 3. A network that tells so falsely costs one election in [`RaftSettings::early_election_pause`] at most: a node acts once
 //!    a term, and not again before it has been told of nothing for that long.
@@ -12,7 +14,7 @@
 //! [`RaftSettings::early_election_pause`]: super::settings::RaftSettings::early_election_pause
 
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
@@ -47,6 +49,7 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
                 biased;
                 _ = changed => continue,
                 () = ended => {}
+                () = watch_silence(&weak, &status), if status.role == Role::Follower => return,
             }
             let Some(shared) = weak.upgrade() else {
                 return;
@@ -55,15 +58,47 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
             let before = told.replace((status.term, now));
             let pause = shared.settings.early_election_pause();
             if before.is_none_or(|(_, at)| now - at >= pause) {
-                succeed(&shared, &status, now).await;
+                succeed(&shared, &status, Sign::Ended).await;
             }
         }
     };
     shared.rt.spawn("raft-detector", Box::pin(task))
 }
 
-/// Ends the lease of the leader that `status` names, here, and stands for election when it is this node's turn.
-async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, told: Instant) {
+/// Why a leader is taken for dead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sign {
+    Ended,
+    Silent,
+}
+
+/// Stands for election once in each silence that outlasts the leader's lease. Returns when the node is gone.
+async fn watch_silence<R: NodeRuntime>(weak: &Weak<Shared<R>>, status: &ConsensusStatus) {
+    let (mut awake_since, mut stood_for) = (Instant::now(), None);
+    while let Some(shared) = weak.upgrade() {
+        let (heard, settings) = (*shared.heard.lock(), &shared.settings);
+        let since = heard.map_or(awake_since, |(_, at)| at.max(awake_since));
+        let lease_end = since + Duration::from_millis(settings.election_max_ms);
+        if lease_end <= Instant::now() {
+            if std::mem::replace(&mut stood_for, heard) != heard {
+                succeed(&shared, status, Sign::Silent).await;
+            }
+            awake_since = Instant::now();
+            continue;
+        }
+        let beat = settings.heartbeat_deadline();
+        drop(shared);
+        tokio::time::sleep_until(lease_end).await;
+        // This node stood still itself: what the leader said meanwhile has not been read yet.
+        if lease_end.elapsed() > beat {
+            awake_since = Instant::now();
+        }
+    }
+}
+
+/// Stands for election when it is this node's turn to follow the leader that `status` names.
+async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, sign: Sign) {
+    let (told, heard) = (Instant::now(), *shared.heard.lock());
     let Some(leader) = status.leader else {
         return;
     };
@@ -71,7 +106,10 @@ async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, t
     if (metrics.current_term, metrics.current_leader) != (status.term, status.leader) {
         return;
     }
-    tracing::info!(leader, term = status.term, "the leader's process has ended");
+    match sign {
+        Sign::Ended => tracing::info!(leader, term = status.term, "the leader's process has ended"),
+        Sign::Silent => tracing::info!(leader, term = status.term, "the leader is silent"),
+    }
     // By number, so that two do not stand at once. Who lacks an entry, or asks somebody who has not been told yet, is refused,
     // which changes nothing: the next one stands, and so on in rounds, until the ordinary time-out is near.
     let others = status.members.voters.keys().filter(|id| **id != leader);
@@ -82,8 +120,15 @@ async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, t
         // Again and again: what the leader sent last may be read after its end was seen, and renews its lease. The library ends
         // a lease early only for a leader that hands over; to whom matters only to that node.
         let handed_over = TransferLeaderRequest::new(metrics.vote, leader, None);
-        let ended = shared.raft.handle_transfer_leader(handed_over).await;
-        if ended.is_err() {
+        let goes_on = match sign {
+            Sign::Ended => shared
+                .raft
+                .handle_transfer_leader(handed_over)
+                .await
+                .is_ok(),
+            Sign::Silent => *shared.heard.lock() == heard,
+        };
+        if !goes_on {
             return;
         }
         if told.elapsed() >= shared.settings.succession_wait(turn) && shared.recall.is_done() {

@@ -17,6 +17,7 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 
 use super::loss;
+use super::network::Heartbeats;
 use super::runtime::NodeRuntime;
 use super::stop::Stop;
 use super::types::{
@@ -25,7 +26,7 @@ use super::types::{
 };
 use punctual_base::canary::planted;
 use punctual_state::machine::Machine;
-use punctual_store::log::{LogStore, LogWrite};
+use punctual_store::log::{LogStore, LogWrite, Synced};
 
 /// Most bytes of entries in one read: bounds an append RPC and one step of apply.
 pub(super) const READ_BYTES_MAX: u64 = 4 * 1024 * 1024 - 64 * 1024;
@@ -36,22 +37,34 @@ pub(super) struct LogAdapter<R> {
     /// Whose applied entries no leader may replace.
     machine: Arc<dyn Machine>,
     stop: Stop,
+    heartbeats: Heartbeats,
     runtime: PhantomData<fn() -> R>,
 }
 
 impl<R> Clone for LogAdapter<R> {
     fn clone(&self) -> Self {
         let machine = Arc::clone(&self.machine);
-        Self::new(Arc::clone(&self.store), machine, self.stop.clone())
+        Self::new(
+            Arc::clone(&self.store),
+            machine,
+            self.stop.clone(),
+            self.heartbeats.clone(),
+        )
     }
 }
 
 impl<R> LogAdapter<R> {
-    pub(super) fn new(store: Arc<dyn LogStore>, machine: Arc<dyn Machine>, stop: Stop) -> Self {
+    pub(super) fn new(
+        store: Arc<dyn LogStore>,
+        machine: Arc<dyn Machine>,
+        stop: Stop,
+        heartbeats: Heartbeats,
+    ) -> Self {
         Self {
             store,
             machine,
             stop,
+            heartbeats,
             runtime: PhantomData,
         }
     }
@@ -182,14 +195,17 @@ impl<R: NodeRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
             callback.io_completed(written.map_err(|f| io_error(&f)));
             return Ok(());
         }
-        self.store
-            .submit(
-                LogWrite::Append(records),
-                Box::new(move |outcome| {
-                    callback.io_completed(outcome.map_err(|f| io_error(&f)));
-                }),
-            )
-            .map_err(|f| io_error(&f))
+        let synced: Synced = Box::new(move |outcome| {
+            callback.io_completed(outcome.map_err(|f| io_error(&f)));
+        });
+        // A leader sends the entries while its own disk works, and no sync may hold up its heartbeats.
+        let submitted = match self.heartbeats.are_sent() {
+            true => self.store.submit(LogWrite::Append(records), synced),
+            false => self
+                .store
+                .submit_in_place(LogWrite::Append(records), synced),
+        };
+        submitted.map_err(|f| io_error(&f))
     }
 
     // Truncate and purge need no sync of their own: they stand before the next vote or append in the one stream, so

@@ -25,6 +25,7 @@ use super::types::{
     io_error, stored_members, to_position,
 };
 use punctual_base::fault::Fault;
+use punctual_base::pace::Pace;
 use punctual_state::machine::{Applied, Machine};
 use punctual_store::log::{LogBody, LogRecord};
 use punctual_store::{Checkpoint, Staging};
@@ -57,6 +58,8 @@ struct Kept {
 pub(super) struct MachineAdapter<R> {
     machine: Arc<dyn Machine>,
     kept: Arc<Mutex<Option<Kept>>>,
+    /// Of small entries: they wait for the disk when they read what is not cached.
+    applies: Pace,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -65,6 +68,7 @@ impl<R> Clone for MachineAdapter<R> {
         Self {
             machine: Arc::clone(&self.machine),
             kept: Arc::clone(&self.kept),
+            applies: self.applies,
             runtime: PhantomData,
         }
     }
@@ -118,18 +122,26 @@ impl<R: NodeRuntime> MachineAdapter<R> {
         Self {
             machine,
             kept: Arc::new(Mutex::new(None)),
+            applies: Pace::default(),
             runtime: PhantomData,
         }
     }
 
-    fn apply_chunk(&self, chunk: Chunk<R>) -> io::Result<()> {
+    fn apply_chunk(&mut self, chunk: Chunk<R>) -> io::Result<()> {
         let count = chunk.entries.len();
         let apply = || self.machine.apply(chunk.entries);
-        let answers = if chunk.bytes <= APPLY_IN_PLACE_MAX {
+        let (is_small, began) = (
+            chunk.bytes <= APPLY_IN_PLACE_MAX,
+            tokio::time::Instant::now(),
+        );
+        let answers = if is_small && self.applies.is_quick() {
             apply()
         } else {
             R::blocking(apply)
         };
+        if is_small {
+            self.applies.note(began.elapsed());
+        }
         let answers = answers.map_err(|f| io_error(&f))?;
         if answers.len() != count {
             let fault = Fault::invariant("apply answered another number of entries than it got");

@@ -8,16 +8,20 @@
 
 use std::future::Future;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{
+    Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential,
+};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -37,12 +41,27 @@ use punctual_base::fault::Fault;
 
 type Rpc<R> = RPCError<Types<R>>;
 
+/// How long a new commit index waits for entries to travel with.
+const COMMIT_LINGER: Duration = Duration::from_millis(1);
+
+/// Tells whether this node sends heartbeats: the library holds clients for them exactly while it leads others.
+#[derive(Clone, Default)]
+pub(super) struct Heartbeats(Weak<()>);
+
+impl Heartbeats {
+    pub(super) fn are_sent(&self) -> bool {
+        // One is the network's own.
+        self.0.strong_count() > 1
+    }
+}
+
 /// Makes clients for the library.
 pub(super) struct Network<R> {
     transport: Arc<dyn PeerTransport>,
     settings: RaftSettings,
     reach: Arc<Reach>,
     stop: Stop,
+    beating: Arc<()>,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -57,8 +76,13 @@ impl<R> Network<R> {
             settings,
             reach: Arc::default(),
             stop,
+            beating: Arc::default(),
             runtime: PhantomData,
         }
+    }
+
+    pub(super) fn heartbeats(&self) -> Heartbeats {
+        Heartbeats(Arc::downgrade(&self.beating))
     }
 
     fn client(&self, to: u64, address: &NodeAddress, lane: Lane) -> Client<R> {
@@ -70,6 +94,7 @@ impl<R> Network<R> {
             settings: self.settings.clone(),
             reach: Arc::clone(&self.reach),
             stop: self.stop.clone(),
+            _beating: matches!(lane, Lane::Control).then(|| Arc::clone(&self.beating)),
             runtime: PhantomData,
         }
     }
@@ -100,6 +125,7 @@ pub(super) struct Client<R> {
     settings: RaftSettings,
     reach: Arc<Reach>,
     stop: Stop,
+    _beating: Option<Arc<()>>,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -271,6 +297,18 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
         }
     }
 
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types<R>>, Rpc<R>>>, Rpc<R>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
+    {
+        let input = with_fewer_empty(input, |rpc| rpc.entries.is_empty());
+        stream_append_sequential(self, Box::pin(input), option)
+    }
+
     async fn vote(
         &mut self,
         rpc: VoteRequest<Types<R>>,
@@ -331,7 +369,46 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
     }
 }
 
+/// Leaves out an append that only tells a commit index when the next one, which tells it too, comes within
+/// [`COMMIT_LINGER`]. Under load that is every second message. The last of a stream (a heartbeat, a probe) goes at once.
+fn with_fewer_empty<T>(
+    appends: impl Stream<Item = T> + Unpin,
+    is_empty: fn(&T) -> bool,
+) -> impl Stream<Item = T> {
+    futures::stream::unfold(appends.fuse(), move |mut appends| async move {
+        let mut append = appends.next().await?;
+        if is_empty(&append)
+            && let Ok(Some(next)) = tokio::time::timeout(COMMIT_LINGER, appends.next()).await
+        {
+            append = next;
+        }
+        Some((append, appends))
+    })
+}
+
 /// A fault in words, for answers to other nodes.
 pub(super) fn failed(fault: &Fault) -> Reply {
     Reply::Failed(fault.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::time::{Instant, sleep_until};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_index_rides_with_the_next_entries_or_goes_a_moment_later() {
+        let began = Instant::now();
+        let made = [(0, "a"), (5, ""), (5, "b"), (10, ""), (20, "c"), (30, "")];
+        let made = futures::stream::iter(made).then(|(ms, entries)| async move {
+            sleep_until(began + Duration::from_millis(ms)).await;
+            entries
+        });
+        let sent = with_fewer_empty(Box::pin(made), |entries| entries.is_empty());
+        let sent: Vec<_> = sent
+            .map(|it| (began.elapsed().as_millis(), it))
+            .collect()
+            .await;
+        assert_eq!(sent, [(0, "a"), (5, "b"), (11, ""), (20, "c"), (30, "")]);
+    }
 }

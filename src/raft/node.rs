@@ -149,6 +149,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             Arc::clone(&parts.log),
             Arc::clone(&parts.machine),
             stop.clone(),
+            network.heartbeats(),
         );
         let machine = MachineAdapter::new(Arc::clone(&parts.machine));
         let raft = RaftOf::<R>::new(parts.id, config, network, log, machine)

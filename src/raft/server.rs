@@ -212,6 +212,10 @@ async fn append<R: NodeRuntime>(
         shared.stop.because(&fault);
         return failed(&fault);
     }
+    // Now, and not with the answer, which waits for this node's disk.
+    if to_vote(&rpc.vote) >= shared.vote() {
+        *shared.heard.lock() = Some((from, tokio::time::Instant::now()));
+    }
     let reply = match shared.raft.append_entries(rpc).await {
         Ok(AppendEntriesResponse::Success) => Reply::Appended(None),
         Ok(AppendEntriesResponse::PartialSuccess(upto)) => {
@@ -221,9 +225,6 @@ async fn append<R: NodeRuntime>(
         Ok(AppendEntriesResponse::HigherVote(vote)) => Reply::HigherVote(to_vote(&vote)),
         Err(error) => return Reply::Failed(error.to_string()),
     };
-    if !matches!(reply, Reply::HigherVote(_)) {
-        *shared.heard.lock() = Some((from, tokio::time::Instant::now()));
-    }
     if has_entries && shared.apply_lag() > shared.settings.apply_lag_max {
         shared.wait_for_apply(LAG_PAUSE).await;
     }

@@ -13,10 +13,9 @@ use punctual_base::fault::Fault;
 pub struct RaftSettings {
     /// Pause between heartbeats of a leader.
     pub heartbeat_ms: u64,
-    /// Shortest wait of a follower before it stands for election. A leader that falls silent is replaced
-    /// after about twice `election_max_ms`.
+    /// Shortest wait before a node stands again, after an election that nobody has won.
     pub election_min_ms: u64,
-    /// Longest such wait, and the time a vote protects a leader.
+    /// Longest such wait, and the time a vote protects a leader: one that is silent for so long is replaced.
     pub election_max_ms: u64,
     /// Deadline of one append with entries; generous, because a deadline that a slow disk exceeds repeats the work.
     pub append_ms: u64,

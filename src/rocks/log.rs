@@ -3,9 +3,10 @@
 //! Purpose: the durable [`LogStore`] of a real node, in `<data directory>/log`, apart from the state.
 //! Callers: `node` opens it; `raft` uses it through the trait.
 //! Invariants:
-//! 1. One thread writes: it takes everything submitted so far, writes it unsynced in one batch, syncs the write-ahead log
-//!    once for all of it, then runs the callbacks.
-//! 2. The newest entries are in memory: everything not yet synced, and about [`TAIL_BYTES`] besides. Raft never waits for
+//! 1. One thread at a time writes: it takes everything submitted so far, writes it unsynced in one batch, syncs the
+//!    write-ahead log once for all of it, then runs the callbacks. It is the log's own, or for a small append, while syncs are
+//!    quick and nothing waits, that of a caller who allows it.
+//! 2. The newest entries are in memory: everything not yet synced, and about [`TAIL_BYTES`] besides. No read waits for
 //!    a write, and replication rarely reads the disk.
 //! 3. An entry on disk is chained to the one before it by its checksum.
 //!
@@ -16,10 +17,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rocksdb::{DB, Direction, IteratorMode};
 
 use punctual_base::fault::Fault;
+use punctual_base::pace::Pace;
 use punctual_store::log::image::Image;
 use punctual_store::log::record::{Stored, decode_entry};
 use punctual_store::log::witness::{Witness, Witnessed};
@@ -31,6 +33,8 @@ mod writer;
 
 /// Bytes of synced entries kept in memory.
 const TAIL_BYTES: u64 = 16 * 1024 * 1024;
+/// Bytes of an append up to which its caller may write it.
+const IN_PLACE_BYTES: u64 = 32 * 1024;
 const ENTRIES: &str = "entries";
 const META: &str = "meta";
 const VOTE: &[u8] = b"vote";
@@ -66,6 +70,9 @@ struct State {
     /// The purge watermark as it is on disk, synced; that of `tail` may be ahead.
     purged_on_disk: Option<u64>,
     queue: VecDeque<(LogWrite, Synced)>,
+    /// Taken by the thread that writes, until its callbacks have run.
+    disk: Option<writer::OnDisk>,
+    syncs: Pace,
     /// Counts truncations and purges: a read from disk that one overlapped is repeated.
     generation: u64,
     failed: Option<Fault>,
@@ -273,6 +280,15 @@ impl Shared {
         Ok(())
     }
 
+    fn enqueue(&self, write: LogWrite, synced: Synced) -> Result<MutexGuard<'_, State>, Fault> {
+        let mut state = self.state.lock();
+        state.alive()?;
+        state.check(&write)?;
+        self.apply(&mut state, &write)?;
+        state.queue.push_back((write, synced));
+        Ok(state)
+    }
+
     fn apply(&self, state: &mut State, write: &LogWrite) -> Result<(), Fault> {
         match write {
             LogWrite::Vote(_) => state.tail.apply(write),
@@ -315,12 +331,21 @@ impl LogStore for RocksLog {
     }
 
     fn submit(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
-        let mut state = self.shared.state.lock();
-        state.alive()?;
-        state.check(&write)?;
-        self.shared.apply(&mut state, &write)?;
-        state.queue.push_back((write, synced));
+        drop(self.shared.enqueue(write, synced)?);
         self.shared.work.notify_one();
+        Ok(())
+    }
+
+    fn submit_in_place(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
+        let is_small = matches!(&write, LogWrite::Append(records)
+            if records.iter().map(LogRecord::weight).sum::<u64>() <= IN_PLACE_BYTES);
+        let mut state = self.shared.enqueue(write, synced)?;
+        if is_small && state.queue.len() == 1 && state.syncs.is_quick() {
+            writer::write_group(&self.shared, &mut state);
+        }
+        if !state.queue.is_empty() {
+            self.shared.work.notify_one();
+        }
         Ok(())
     }
 

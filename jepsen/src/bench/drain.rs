@@ -91,7 +91,8 @@ pub async fn drain(
 }
 
 async fn work(shared: Arc<Shared>, number: usize) -> Result<(), String> {
-    let worker = format!("bench-{number}");
+    // Drains may run side by side, and a request id names a claim of its worker.
+    let worker = format!("{}-{number}", shared.queue);
     let path = format!("/v1/queues/{}/leases:claim", shared.queue);
     let mut reports: Vec<Value> = Vec::new();
     let mut call = 0_u64;

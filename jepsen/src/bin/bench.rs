@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use jepsen::bench::report::{Setting, line, regressions};
-use jepsen::bench::{crowds, decades, drills, pages, resting, workloads};
+use jepsen::bench::{crowds, decades, disturbed, drills, pages, resting, workloads};
 use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
@@ -25,7 +25,8 @@ struct Options {
     /// Nodes: 1 or 3.
     #[arg(long, default_value_t = 1)]
     nodes: usize,
-    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15; replan.
+    /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15;
+    /// disturbances w16; an hour of full load w17; replan.
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -179,6 +180,8 @@ async fn measure(
                 print(decades::beside(&fresh().await?, size / scale).await?);
             }
         }
+        "w16" => print(disturbed::windows(1_000_000 / scale, &settings).await?),
+        "w17" => print(disturbed::full_load(60 / scale, &settings).await?),
         other => return Err(format!("no workload {other:?}; --help lists them")),
     }
     Ok(())

@@ -26,6 +26,8 @@ pub enum Ill {
     OldCopy,
     /// The leader dies while the others' clocks are days ahead, each differently. Time must not follow them.
     SkewedElection,
+    /// Leaders are cut off, one after the other. Unless messages get lost, the next is elected when the lease has ended.
+    VanishedLeader,
     /// All clocks are set back by two hours, and forward again in the end. Time must keep its speed.
     ClocksSetBack,
     /// An empty node asks for the name of a living one, and must be refused. Then that one loses its disk, and another empty one
@@ -72,6 +74,7 @@ pub(super) async fn strike(world: &World, ill: Ill) {
             }
             return sleep(Duration::from_secs(25)).await;
         }
+        Ill::VanishedLeader => return cut_leaders_off(world).await,
         Ill::LostDisk => return newcomers::replace(world, node, &mut rng).await,
         Ill::HostilePeer => return newcomers::harass(world, &mut rng).await,
         Ill::FullDisks => return fill_disks(world).await,
@@ -104,6 +107,32 @@ async fn fill_disks(world: &World) {
         sleep(Duration::from_millis(25)).await;
     }
     acknowledge(world, 20).await;
+}
+
+async fn cut_leaders_off(world: &World) {
+    let (raft, network) = (&world.options().raft, &world.inner.network);
+    let mut in_time = 0;
+    for _ in 0..8 {
+        sleep(Duration::from_millis(2 * raft.election_max_ms)).await;
+        let Some(leader) = world.leader() else {
+            continue;
+        };
+        for node in world.running() {
+            network.set_cut(leader, node, true);
+            network.set_cut(node, leader, true);
+        }
+        sleep(Duration::from_millis(
+            raft.election_max_ms + raft.election_min_ms / 2,
+        ))
+        .await;
+        in_time += usize::from(world.leader().is_some_and(|next| next != leader));
+        network.heal();
+    }
+    if in_time < 3 {
+        world.observer().violation(format!(
+            "{in_time} of 8 silent leaders were replaced in time"
+        ));
+    }
 }
 
 async fn change_leaders(world: &World) {

@@ -44,8 +44,9 @@ impl Api {
         items: Vec<wire::Schedule>,
     ) -> Result<Vec<wire::ScheduleResult>, Error> {
         let ids: Vec<Option<String>> = items.iter().map(|i| i.schedule_id.clone()).collect();
-        let mut results: Vec<Option<ItemResult>> = Vec::new();
-        let mut fresh: Vec<(usize, Put, Envelope)> = Vec::new();
+        let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
+        let mut fresh: Vec<(usize, Put)> = Vec::with_capacity(items.len());
+        let mut envelopes = Vec::with_capacity(items.len());
         let mut single: Vec<(usize, Put)> = Vec::new();
         let mut names = BTreeSet::new();
         for (i, item) in items.into_iter().enumerate() {
@@ -59,22 +60,22 @@ impl Api {
             };
             // The second of one name must see what the first one did.
             let is_first = names.insert(put.id.clone());
-            if !is_first || self.exists(batch.call, &put)? {
+            let read = self.present(batch.call, &put.tenant, &put.id)?;
+            if !is_first || read.1.is_some() {
                 single.push((i, put));
                 continue;
             }
-            match self.plan_put(batch.call, &put) {
+            match self.plan_over(batch.call, &put, read) {
                 Ok(Some(command)) => {
                     let command = Command::Schedule(ScheduleCommand::Put(Box::new(command)));
-                    let envelope = self.envelope(batch.call, &put.purpose, command);
-                    fresh.push((i, put, envelope));
+                    envelopes.push(self.envelope(batch.call, &put.purpose, command));
+                    fresh.push((i, put));
                 }
-                // Somebody else created it meanwhile.
                 Ok(None) => single.push((i, put)),
                 Err(error) => set(&mut results, i, Err(error)),
             }
         }
-        let again = self.create_together(batch.call, fresh, &mut results);
+        let again = self.create_together(batch.call, fresh, envelopes, &mut results);
         single.extend(again.await?);
         single.sort_by_key(|(i, _)| *i);
         self.put_singly(batch, single, &mut results).await?;
@@ -117,27 +118,16 @@ impl Api {
         })
     }
 
-    fn exists(&self, call: &Call, put: &Put) -> Result<bool, Error> {
-        let reader = self.state(call);
-        let no = crate::reads::tenant_no(&reader, &put.tenant)?;
-        Ok(reader.schedule(no, &put.id)?.is_some())
-    }
-
     /// Creates new schedules together; answers those that somebody else created meanwhile.
     async fn create_together(
         self: &Arc<Self>,
         call: &Call,
-        fresh: Vec<(usize, Put, Envelope)>,
+        puts: Vec<(usize, Put)>,
+        envelopes: Vec<Envelope>,
         results: &mut [Option<ItemResult>],
     ) -> Result<Vec<(usize, Put)>, Error> {
-        if fresh.is_empty() {
+        if puts.is_empty() {
             return Ok(Vec::new());
-        }
-        let mut puts = Vec::with_capacity(fresh.len());
-        let mut envelopes = Vec::with_capacity(fresh.len());
-        for (i, put, envelope) in fresh {
-            puts.push((i, put));
-            envelopes.push(envelope);
         }
         let answers = self.carry_all(call, envelopes).await?;
         let mut again = Vec::new();

@@ -112,7 +112,16 @@ impl Api {
 
     /// Validates and plans a put. `None`: something of the present schedule is due and must be decided first.
     pub(crate) fn plan_put(&self, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
-        let (no, present) = self.present(call, &put.tenant, &put.id)?;
+        self.plan_over(call, put, self.present(call, &put.tenant, &put.id)?)
+    }
+
+    /// The same over what was read already.
+    pub(super) fn plan_over(
+        &self,
+        call: &Call,
+        put: &Put,
+        (no, present): (TenantNo, Present),
+    ) -> Result<Option<PutSchedule>, Error> {
         if let Some((row, _)) = &present
             && !call.rights.reaches_work_in(&self.state(call), row.queue)
         {

@@ -60,7 +60,7 @@ impl<'a> Index<'a> {
     }
 
     /// The level that `count` fields of a struct or variant need. Inlined, the bucket is a constant.
-    #[inline]
+    #[inline(always)]
     pub(super) fn level(self, to: &str, variant: &str, count: u8) -> u16 {
         let bucket = bucket(to, variant);
         match &self.rows[self.starts[bucket].into()..self.starts[bucket + 1].into()] {

@@ -10,12 +10,17 @@ const FOUR: u8 = 252;
 const EIGHT: u8 = 253;
 
 /// Appends `value`.
-#[inline]
+#[inline(always)]
 pub(super) fn put(out: &mut Vec<u8>, value: u64) {
+    match value <= BYTE_MAX {
+        true => out.push(value.to_le_bytes()[0]),
+        false => put_wide(out, value),
+    }
+}
+
+fn put_wide(out: &mut Vec<u8>, value: u64) {
     let [a, b, c, d, ..] = value.to_le_bytes();
-    if value <= BYTE_MAX {
-        out.push(a);
-    } else if value <= u64::from(u16::MAX) {
+    if value <= u64::from(u16::MAX) {
         out.extend_from_slice(&[TWO, a, b]);
     } else if value <= u64::from(u32::MAX) {
         out.extend_from_slice(&[FOUR, a, b, c, d]);

@@ -58,7 +58,7 @@ impl<'a> Writer<'a> {
         self.need(to, variant, 0);
     }
 
-    #[inline]
+    #[inline(always)]
     fn need(&mut self, to: &str, variant: &str, count: u8) {
         self.level = self.level.max(self.added.level(to, variant, count));
     }

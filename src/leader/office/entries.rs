@@ -14,6 +14,9 @@ use punctual_model::command::codec::{self, Frame};
 use punctual_model::command::{Command, Envelope};
 use punctual_raft::{Committed, ProposeError};
 
+/// Items up to which a call costs less than an entry does.
+const SMALL_CALL: usize = 8;
+
 impl Office {
     /// Resolves when the first entry under way has an answer. The answer stays with the entry.
     pub(super) async fn first_answer(&mut self) {
@@ -38,7 +41,10 @@ impl Office {
             }
             self.last_commit = Instant::now();
             match result {
-                Ok(committed) => self.committed(committed, flight.entry),
+                Ok(committed) => {
+                    self.expect_callers(&flight.entry);
+                    self.committed(committed, flight.entry);
+                }
                 Err(ProposeError::Overloaded) => {
                     self.lanes.put_back(flight.entry);
                     self.hold_until = Some(Instant::now() + Duration::from_millis(5));
@@ -61,6 +67,19 @@ impl Office {
         }
     }
 
+    /// Those who make small calls may be back in a moment.
+    fn expect_callers(&mut self, entry: &[Queued<Origin>]) {
+        let callers = entry.iter().filter(|it| {
+            let is_call = matches!(
+                it.origin,
+                Origin::Part { position: 0, .. } | Origin::Grant { .. }
+            );
+            is_call && !it.glued && it.parcel.weight <= SMALL_CALL
+        });
+        let commands = entry.len() + self.lanes.len();
+        self.lanes.gathering.answered(callers.count(), commands);
+    }
+
     fn poll_first(&mut self) -> Option<Result<Committed, ProposeError>> {
         let flight = self.flights.front_mut()?;
         let waker = futures::task::noop_waker_ref();
@@ -73,7 +92,10 @@ impl Office {
 
     /// Proposes entries while some are ripe.
     pub(super) fn propose(&mut self) {
-        if self.hold_until.is_some_and(|until| Instant::now() < until) {
+        let waiting = self.lanes.len();
+        if self.lanes.gathering.holds(waiting)
+            || self.hold_until.is_some_and(|until| Instant::now() < until)
+        {
             return;
         }
         self.hold_until = None;

@@ -334,6 +334,7 @@ impl Office {
         let others = [
             self.claims.next_deadline(),
             self.hold_until,
+            self.lanes.gathering.until(),
             self.pace.next_look(),
             self.replanning.next_look(),
         ];

@@ -27,7 +27,12 @@ type State = MachineAdapter<TokioRuntime>;
 fn adapters(log: impl LogStore) -> (Log, State) {
     let machine = TestMachine::open(Arc::new(MemStore::new()));
     let stop = Stop::new(Arc::new(|fault: &Fault| panic!("{fault}")));
-    let log = LogAdapter::new(Arc::new(log), Arc::clone(&machine) as _, stop);
+    let log = LogAdapter::new(
+        Arc::new(log),
+        Arc::clone(&machine) as _,
+        stop,
+        crate::network::Heartbeats::default(),
+    );
     (log, MachineAdapter::new(machine))
 }
 

@@ -214,6 +214,8 @@ pub(super) fn load(db: &DB) -> Result<(State, OnDisk), Fault> {
         synced: last.map(|p| p.index),
         purged_on_disk: purged.map(|m| m.position.index),
         queue: std::collections::VecDeque::new(),
+        disk: None,
+        syncs: punctual_base::pace::Pace::default(),
         generation: 0,
         failed: None,
         closing: false,

@@ -358,3 +358,42 @@ fn log_that_does_not_open_is_set_aside() -> Result<(), Fault> {
     assert_eq!(RocksLog::open(dir.path())?.status()?.last, Some(state));
     Ok(())
 }
+
+#[test]
+fn only_small_appends_to_a_quick_disk_are_synced_by_their_caller() -> Result<(), Fault> {
+    for (size, last_sync_ms, is_in_place) in
+        [(100, 0, true), (100_000, 0, false), (100, 100, false)]
+    {
+        let dir = tempfile::tempdir().map_err(io)?;
+        let log = RocksLog::open(dir.path())?;
+        let last_sync = std::time::Duration::from_millis(last_sync_ms);
+        log.shared.state.lock().syncs.note(last_sync);
+        let (tx, rx) = mpsc::channel();
+        let synced = Box::new(move |_| tx.send(std::thread::current().id()).unwrap());
+        log.submit_in_place(LogWrite::Append(vec![record(1, 0, size)]), synced)?;
+        assert_eq!(rx.recv() == Ok(std::thread::current().id()), is_in_place);
+        assert_eq!(log.durable().last, Some(0));
+    }
+    Ok(())
+}
+
+#[test]
+fn writes_in_place_and_by_the_thread_are_one_stream() -> Result<(), Fault> {
+    let dir = tempfile::tempdir().map_err(io)?;
+    let log = RocksLog::open(dir.path())?;
+    let (tx, rx) = mpsc::channel();
+    for index in 0..300 {
+        let tx = tx.clone();
+        let synced = Box::new(move |_| tx.send(index).unwrap());
+        match index % 7 {
+            0 => log.submit(records(1, index..index + 1), synced)?,
+            _ => log.submit_in_place(records(1, index..index + 1), synced)?,
+        }
+        if index % 3 == 2 {
+            assert!(rx.iter().take(3).eq(index - 2..=index));
+        }
+    }
+    drop(log);
+    assert_eq!(indexes(&RocksLog::open(dir.path())?)?.len(), 300);
+    Ok(())
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{ENTRIES, META, PURGED, Shared, VOTE, family, fault, key};
@@ -47,49 +48,51 @@ pub(super) fn start(shared: &Arc<Shared>, disk: OnDisk) -> Result<Vec<JoinHandle
             .spawn(body)
             .map_err(|e| Fault::storage(format!("start thread {name}"), e))
     };
+    shared.state.lock().disk = Some(disk);
     let writing = Arc::clone(shared);
     let watching = Arc::clone(shared);
     Ok(vec![
-        thread("log-writer", Box::new(move || write_on(&writing, disk)))?,
+        thread("log-writer", Box::new(move || write_on(&writing)))?,
         thread("log-witness", Box::new(move || watch_on(&watching)))?,
     ])
 }
 
-/// What the thread does until the log is closed or fails.
-fn write_on(shared: &Shared, mut disk: OnDisk) {
-    loop {
-        let group = {
-            let mut state = shared.state.lock();
-            while state.queue.is_empty() && !state.closing {
-                shared.work.wait(&mut state);
-            }
-            if state.queue.is_empty() {
-                return;
-            }
-            take_group(&mut state.queue)
-        };
-        let (writes, callbacks): (Vec<_>, Vec<_>) = group.into_iter().unzip();
-        let outcome = carry_out(shared, &writes, disk).map(|after| disk = after);
-        let abandoned = {
-            let mut state = shared.state.lock();
-            match &outcome {
-                Ok(()) => {
-                    settle(&mut state, &disk);
-                    Vec::new()
-                }
-                Err(fault) => {
-                    state.failed = Some(fault.clone());
-                    state.queue.drain(..).map(|(_, synced)| synced).collect()
-                }
-            }
-        };
-        for callback in callbacks.into_iter().chain(abandoned) {
-            callback(outcome.clone());
-        }
-        if outcome.is_err() {
-            return;
+/// What the thread does until the log is closed.
+fn write_on(shared: &Shared) {
+    let mut state = shared.state.lock();
+    while !(state.closing && state.queue.is_empty()) {
+        match state.queue.is_empty() || state.disk.is_none() {
+            true => shared.work.wait(&mut state),
+            false => write_group(shared, &mut state),
         }
     }
+}
+
+/// Writes and syncs what is queued, and tells who waits for it; nothing if another thread is doing that.
+#[allow(clippy::disallowed_methods, reason = "a real disk takes real time")]
+pub(super) fn write_group(shared: &Shared, state: &mut MutexGuard<'_, super::State>) {
+    let Some(mut disk) = state.disk.take() else {
+        return;
+    };
+    let (writes, mut callbacks): (Vec<_>, Vec<_>) =
+        take_group(&mut state.queue).into_iter().unzip();
+    let began = std::time::Instant::now();
+    let outcome = MutexGuard::unlocked(state, || carry_out(shared, &writes, disk));
+    let outcome = outcome.map(|after| disk = after);
+    state.syncs.note(began.elapsed());
+    match &outcome {
+        Ok(()) => settle(state, &disk),
+        Err(fault) => {
+            state.failed = Some(fault.clone());
+            callbacks.extend(state.queue.drain(..).map(|(_, synced)| synced));
+        }
+    }
+    MutexGuard::unlocked(state, || {
+        for callback in callbacks {
+            callback(outcome.clone());
+        }
+    });
+    state.disk = Some(disk);
 }
 
 /// Lets memory forget what is on disk now.

@@ -125,6 +125,15 @@ pub trait LogStore: Send + Sync + 'static {
     /// [`Fault::Invariant`] if it would leave a hole; the fault that stopped the log. `synced` is then never called.
     fn submit(&self, write: LogWrite, synced: Synced) -> Result<(), Fault>;
 
+    /// As [`LogStore::submit`], for a caller that can spare the time of a sync: the store may write and sync before it returns,
+    /// which is cheaper than waking a thread and being woken by it.
+    ///
+    /// # Errors
+    /// As [`LogStore::submit`].
+    fn submit_in_place(&self, write: LogWrite, synced: Synced) -> Result<(), Fault> {
+        self.submit(write, synced)
+    }
+
     /// Entries of `[from, to)` from `from` on, until `max_bytes` of them are read, at least one if `from` is held.
     /// Starts at the first held entry when `from` is purged; empty when nothing of the range is held.
     ///

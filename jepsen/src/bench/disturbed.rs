@@ -1,0 +1,140 @@
+//! W16 and W17: lateness while the cluster has other worries, and elections while it has too much to do.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::bench::drain::drain;
+use crate::bench::load::{post, spread, submit_batches, wall_ms};
+use crate::bench::report::percentiles;
+use crate::bench::resting::rule;
+use crate::bench::workloads::{BATCHED, create_and_drain, put_schedules};
+use crate::cluster::Cluster;
+use crate::http::Api;
+use crate::observe::figure;
+use crate::wait::{self, WIDE};
+
+const LONG: Duration = Duration::from_secs(1_800);
+const WINDOWS: [&str; 5] = [
+    "quiet",
+    "leader kill",
+    "snapshot install",
+    "loading and compaction",
+    "bulk replay",
+];
+const WINDOW_S: usize = 20;
+/// Queue, executions a window, and the milliseconds between the instants at which they are due.
+const LOADS: [(&str, usize, usize); 3] = [
+    ("steady", 200 * WINDOW_S, 5),
+    ("every_second", 1_000 * WINDOW_S, 1_000),
+    ("burst", 10_000, 1_000 * WINDOW_S),
+];
+
+/// W16: three nodes with `count` dead letters bear the [`LOADS`], all at once, in each of the [`WINDOWS`].
+///
+/// # Errors
+/// The first failed call.
+pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), String> {
+    let settings = format!("{settings}\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
+    let mut cluster = Cluster::start(3, &settings).await?;
+    let (api, mut figures) = (cluster.api()?, json!({"nodes": 3}));
+    bury(&api, count).await?;
+    let mut killed = 0;
+    for window in WINDOWS {
+        if window == "snapshot install" {
+            // What the killed node lacks leaves the log.
+            let leader = cluster.leader(WIDE).await?;
+            let made = api.at(leader, reqwest::Method::POST, "/v1/cluster:snapshot", None);
+            made.await?.success()?;
+        }
+        let first = wall_ms() + 10_000;
+        for (queue, count, step) in LOADS {
+            let due = move |i| Some(first + (i * WINDOW_S * 1_000 / count / step * step) as u64);
+            submit_batches(&api, queue, count, due).await?;
+        }
+        let leader = cluster.leader(WIDE).await?;
+        let disturbing = async {
+            sleep(Duration::from_millis(
+                (first + 50).saturating_sub(wall_ms()),
+            ))
+            .await;
+            match window {
+                "leader kill" => {
+                    killed = leader;
+                    cluster.kill(leader);
+                }
+                "snapshot install" => install(&mut cluster, &api, killed).await?,
+                "loading and compaction" => put_schedules(&api, "resting", count / 4, rule).await?,
+                "bulk replay" => {
+                    let body =
+                        json!({"action": "replay", "filter": {"queue": "dead"}, "rate": 1_000});
+                    post(&api, "/v1/operations", &body).await?;
+                }
+                _ => {}
+            }
+            Ok(())
+        };
+        let [a, b, c] = LOADS.map(|(queue, count, _)| drain(&api, queue, count, BATCHED, LONG));
+        let (a, b, c, ()) = tokio::try_join!(a, b, c, disturbing)?;
+        for ((queue, ..), (seen, _)) in LOADS.into_iter().zip([a, b, c]) {
+            figures["lateness_p99_ms"][window][queue] = percentiles(seen.lateness_ms)["p99"].take();
+        }
+    }
+    Ok((
+        format!("W16 five windows beside {count} dead letters"),
+        figures,
+    ))
+}
+
+/// Starts a node that is far behind, and waits until it has got a snapshot.
+async fn install(cluster: &mut Cluster, api: &Api, node: usize) -> Result<(), String> {
+    cluster.spawn(node)?;
+    let got = || async {
+        figure(api, node, "punctual_raft_snapshot_index")
+            .await
+            .filter(|at| *at > 0)
+    };
+    wait::until("a snapshot", WIDE, got).await.map(drop)
+}
+
+/// Makes `count` dead letters.
+async fn bury(api: &Api, count: usize) -> Result<(), String> {
+    submit_batches(api, "dead", count, |_| None).await?;
+    let api = api.clone();
+    spread(count / 100, 8, move |i| {
+        let api = api.clone();
+        async move {
+            let mut held = super::crowds::hold(&api, "dead", i % 64, 100).await?;
+            for lease in held["leases"].as_array_mut().into_iter().flatten() {
+                lease["error"] = json!({"type": "Bench", "message": "as ordered"});
+                lease["retryable"] = json!(false);
+            }
+            post(&api, "/v1/leases:fail", &held).await.map(drop)
+        }
+    })
+    .await
+}
+
+/// W17: W1 and W2 without a pause for `minutes`, on three nodes.
+///
+/// # Errors
+/// The first failed call.
+pub async fn full_load(minutes: usize, settings: &str) -> Result<(String, Value), String> {
+    const ROUND: usize = 10_000;
+    let cluster = Cluster::start(3, settings).await?;
+    let api = cluster.api()?;
+    let term = async || {
+        figure(&api, 0, "punctual_raft_term")
+            .await
+            .ok_or("no metrics")
+    };
+    let (before, began, mut executions) = (term().await?, Instant::now(), 0);
+    while began.elapsed().as_secs() < 60 * minutes as u64 {
+        create_and_drain(&cluster, ROUND).await?;
+        executions += 3 * ROUND;
+    }
+    let figures =
+        json!({"nodes": 3, "executions": executions, "elections": term().await? - before});
+    Ok((format!("W17 {minutes} minutes of full load"), figures))
+}
