@@ -77,7 +77,7 @@ codes! {
     ZoneConflict => "time_zone_conflict",
     /// A zone whose data cannot be read.
     BrokenZone => "time_zone_unreadable",
-    /// A known notation that this build does not read.
+    /// Another program's notation.
     Unsupported => "rule_unsupported",
     /// An interval or another length outside its bounds.
     Length => "duration_out_of_range",

@@ -7,8 +7,8 @@ use super::field::{Field, FieldExpr, Item};
 use super::parse_item::digits;
 use super::{Expr, parse_item};
 use crate::error::{Code, RuleError};
+use crate::foreign::Notation;
 use crate::stable_hash::Seed;
-use crate::unsupported::Feature;
 use punctual_base::limits;
 use punctual_base::rule::Dialect;
 
@@ -131,8 +131,8 @@ fn alias(text: &str) -> Result<&'static str, RuleError> {
         return Ok(fields);
     }
     match word.split_whitespace().next().unwrap_or("") {
-        "@reboot" => Err(Feature::Reboot.refuse(POINTER)),
-        "@every" => Err(Feature::EveryAlias.refuse(POINTER)),
+        "@reboot" => Err(Notation::Reboot.refuse(POINTER)),
+        "@every" => Err(Notation::EveryAlias.refuse(POINTER)),
         other => {
             let known: Vec<&str> = ALIASES.iter().map(|(name, _)| *name).collect();
             let detail = format!("{other} is not an alias: write one of {}", known.join(", "));
@@ -185,12 +185,12 @@ fn refuse_rate(text: &str) -> RuleError {
         "minute" => "m",
         "hour" => "h",
         "day" => "d",
-        _ => return Feature::Rate.refuse(POINTER),
+        _ => return Notation::Rate.refuse(POINTER),
     };
     if digits(count).is_none() {
-        return Feature::Rate.refuse(POINTER);
+        return Notation::Rate.refuse(POINTER);
     }
-    let what = Feature::Rate.what();
+    let what = Notation::Rate.what();
     let detail = format!("{what}: write \"every\": \"{count}{letter}\" in the rule");
     RuleError::new(POINTER, Code::Unsupported, detail)
 }
@@ -198,11 +198,11 @@ fn refuse_rate(text: &str) -> RuleError {
 /// Notations of other programs that could be taken for broken cron.
 fn refuse_foreign(text: &str) -> Result<(), RuleError> {
     if text.contains('~') {
-        return Err(Feature::RandomRange.refuse(POINTER));
+        return Err(Notation::RandomRange.refuse(POINTER));
     }
     let lower = text.to_ascii_lowercase();
     if text.contains(':') || text.contains("..") || ON_CALENDAR_WORDS.contains(&lower.as_str()) {
-        return Err(Feature::OnCalendar.refuse(POINTER));
+        return Err(Notation::OnCalendar.refuse(POINTER));
     }
     Ok(())
 }

@@ -6,8 +6,8 @@
 use super::field::{Field, FieldExpr, Item};
 use super::parse::{POINTER, Placed, syntax};
 use crate::error::{Code, RuleError};
+use crate::foreign::Notation;
 use crate::stable_hash::Seed;
-use crate::unsupported::Feature;
 use punctual_base::rule::Dialect;
 
 /// What an item is read against.
@@ -161,7 +161,7 @@ impl<'t> Context<'t> {
         }
         if let Some(n) = upper.strip_prefix("L-") {
             if n.ends_with('W') {
-                return Err(Feature::NearestToLast.refuse(POINTER));
+                return Err(Notation::NearestToLast.refuse(POINTER));
             }
             let n: Option<u8> = digits(n)
                 .and_then(|n| u8::try_from(n).ok())

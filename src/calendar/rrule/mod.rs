@@ -4,16 +4,18 @@
 //! zone is the business of `fires`: a removed local time is read with the offset before the gap, a
 //! repeated one is the first pass, as the RFC says.
 //! Callers: `compiled` through `label_set`. Reading order: `parse` (text), `days` (which days of a
-//! period), this file (which labels).
+//! period), `clock` (which times of a short one), this file (which labels).
 //! Invariants: labels lie between DTSTART and 2199; `COUNT` is turned into a last label when the
 //! rule is compiled, so that every question starts near its answer; every call is bounded by the
 //! days of the horizon.
 
+mod clock;
 pub(crate) mod days;
 pub(crate) mod parse;
 
 use super::civil::{DAY, END_LABEL, FIRST_YEAR};
 use crate::days::Exclusions;
+use clock::Clock;
 use days::DayFilter;
 use punctual_base::time::date::{civil_from_days, days_from_civil};
 
@@ -34,6 +36,17 @@ pub(crate) enum Freq {
     Secondly,
 }
 
+impl Freq {
+    /// Seconds of a period that is shorter than a day.
+    const fn unit(self) -> i64 {
+        match self {
+            Self::Hourly => 3_600,
+            Self::Minutely => 60,
+            _ => 1,
+        }
+    }
+}
+
 /// A compiled recurrence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rrule {
@@ -47,9 +60,9 @@ pub(crate) struct Rrule {
     pub(crate) days: DayFilter,
     /// Times of day of a day or longer period, in seconds, sorted.
     pub(crate) times: Vec<i64>,
-    /// Limits of the shorter periods: bits of hours, minutes and seconds.
-    pub(crate) clock: Clock,
-    /// `BYSETPOS`, sorted; never with a period shorter than a day.
+    /// Times of day of a shorter period.
+    clock: Clock,
+    /// `BYSETPOS`, sorted. For a period shorter than a day, `clock` has chosen already.
     pub(crate) positions: Vec<i32>,
     /// Labels of `RDATE`, sorted.
     pub(crate) extra: Vec<i64>,
@@ -58,60 +71,6 @@ pub(crate) struct Rrule {
     /// The rule as understood, for description.
     pub(crate) text: String,
 }
-
-/// Bits of the hours, minutes and seconds that are let through.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Clock {
-    pub(crate) hours: u64,
-    pub(crate) minutes: u64,
-    pub(crate) seconds: u64,
-}
-
-impl Clock {
-    const fn has_hour(self, hour: i64) -> bool {
-        self.hours >> hour & 1 == 1
-    }
-
-    const fn has_minute(self, time: i64) -> bool {
-        self.minutes >> (time / 60 % 60) & 1 == 1
-    }
-
-    /// The first time of day of the `length` seconds from `from`, which lie in one hour.
-    fn next(self, from: i64, length: i64) -> Option<i64> {
-        let mut time = from;
-        while time < from + length && self.has_hour(time / 3_600) {
-            if self.has_minute(time) {
-                // The mask keeps seconds from now on.
-                let seconds = self.seconds & (u64::MAX << (time % 60)) & SECONDS;
-                let found = time - time % 60 + i64::from(seconds.trailing_zeros());
-                if seconds != 0 && found < from + length {
-                    return Some(found);
-                }
-            }
-            time += 60 - time % 60;
-        }
-        None
-    }
-
-    /// The last time of day of the `length` seconds up to `last`, which lie in one hour.
-    fn prev(self, last: i64, length: i64) -> Option<i64> {
-        let mut time = last;
-        while time > last - length && self.has_hour(time / 3_600) {
-            if self.has_minute(time) {
-                let seconds = self.seconds & SECONDS & (u64::MAX >> (63 - time % 60));
-                let found = time - time % 60 + 63 - i64::from(seconds.leading_zeros());
-                if seconds != 0 && found > last - length {
-                    return Some(found);
-                }
-            }
-            time -= time % 60 + 1;
-        }
-        None
-    }
-}
-
-/// Bits of the seconds of a minute.
-const SECONDS: u64 = (1 << 60) - 1;
 
 impl Rrule {
     /// The first label at or after `from` whose day is not excluded.
@@ -283,17 +242,8 @@ impl Rrule {
 
     // Periods shorter than a day: one step of the clock each, and the labels within it.
 
-    /// Seconds of a step.
-    const fn unit(&self) -> i64 {
-        match self.freq {
-            Freq::Hourly => 3_600,
-            Freq::Minutely => 60,
-            _ => 1,
-        }
-    }
-
     fn next_short(&self, from: i64) -> Option<i64> {
-        let unit = self.unit();
+        let unit = self.freq.unit();
         let origin = self.start.div_euclid(unit);
         let align = |n: i64| origin + div_ceil(n - origin, self.interval).max(0) * self.interval;
         // The step that `from` lies in may still have a label.
@@ -320,7 +270,7 @@ impl Rrule {
     }
 
     fn prev_short(&self, from: i64) -> Option<i64> {
-        let unit = self.unit();
+        let unit = self.freq.unit();
         let origin = self.start.div_euclid(unit);
         let align = |n: i64| origin + (n - origin).div_euclid(self.interval) * self.interval;
         let first_day = self.start.div_euclid(DAY);

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use super::{FIRST_START, Freq, Rrule};
 use crate::civil::{DAY, END_LABEL};
 use crate::error::{Code, RuleError};
+use crate::foreign::Notation;
 use crate::rrule::parse::parts::Parts;
-use crate::unsupported::Feature;
 use crate::zone::Zone;
 use crate::zone_data::ZoneData;
 use punctual_base::limits;
@@ -121,7 +121,7 @@ fn line(text: &str) -> Result<Line<'_>, RuleError> {
     }
     match name.as_str() {
         "DTSTART" | "RRULE" | "RDATE" | "EXDATE" => Ok(Line { name, zone, value }),
-        "EXRULE" => Err(Feature::ExRule.refuse(POINTER)),
+        "EXRULE" => Err(Notation::ExRule.refuse(POINTER)),
         _ => Err(refuse(
             "only DTSTART, RRULE, RDATE and EXDATE lines are read",
         )),
@@ -224,11 +224,7 @@ impl Rrule {
         if self.freq <= Freq::Daily {
             return Ok(());
         }
-        let unit = match self.freq {
-            Freq::Hourly => 3_600,
-            Freq::Minutely => 60,
-            _ => 1,
-        };
+        let unit = self.freq.unit();
         let steps = DAY / unit;
         let stride = gcd(self.interval, steps);
         let phase = self.start.div_euclid(unit).rem_euclid(stride);
@@ -237,7 +233,7 @@ impl Rrule {
         if met {
             Ok(())
         } else {
-            let why = "the interval never meets BYHOUR, BYMINUTE and BYSECOND";
+            let why = "the interval never meets BYHOUR, BYMINUTE, BYSECOND and BYSETPOS";
             Err(RuleError::new(POINTER, Code::NoFutureOccurrence, why))
         }
     }

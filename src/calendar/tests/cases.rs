@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::super::unsupported::Feature;
+use super::super::foreign::Notation;
 use super::*;
 use punctual_base::rule::{DayMatch, Dialect, DstGap, DstOverlap};
 use punctual_base::time::Millis;
@@ -48,7 +48,7 @@ struct Case {
 #[derive(Debug, PartialEq)]
 enum Verdict {
     Passed,
-    /// Refused as a notation of the list in `unsupported`, where an answer was expected.
+    /// Refused as a notation of the list in `foreign`, where an answer was expected.
     Unsupported,
     Failed(String),
 }
@@ -258,18 +258,18 @@ fn walking_back_gives_the_same_times_as_walking_on() {
 #[test]
 fn each_refused_notation_is_recognised_and_told_what_to_write() {
     let mut seen = Vec::new();
-    for (text, feature) in [
-        ("@reboot", Feature::Reboot),
-        ("@every 10m", Feature::EveryAlias),
-        ("rate(5 minutes)", Feature::Rate),
-        ("0~30 * * * *", Feature::RandomRange),
-        ("Mon *-*-* 09:00", Feature::OnCalendar),
-        ("hourly", Feature::OnCalendar),
-        ("Sat *-*-1..7", Feature::OnCalendar),
-        ("0 0 L-3W * *", Feature::NearestToLast),
+    for (text, notation) in [
+        ("@reboot", Notation::Reboot),
+        ("@every 10m", Notation::EveryAlias),
+        ("rate(5 minutes)", Notation::Rate),
+        ("0~30 * * * *", Notation::RandomRange),
+        ("Mon *-*-* 09:00", Notation::OnCalendar),
+        ("hourly", Notation::OnCalendar),
+        ("Sat *-*-1..7", Notation::OnCalendar),
+        ("0 0 L-3W * *", Notation::NearestToLast),
     ] {
         let errors = compile(&cron(text, "UTC")).unwrap_err();
-        let expected = format!("{}: {}", feature.what(), feature.instead());
+        let expected = format!("{}: {}", notation.what(), notation.instead());
         assert_eq!(
             (
                 errors[0].pointer.as_str(),
@@ -279,20 +279,16 @@ fn each_refused_notation_is_recognised_and_told_what_to_write() {
             ("/cron", "rule_unsupported", &expected),
             "{text}"
         );
-        seen.push(feature);
+        seen.push(notation);
     }
-    for (text, feature) in [
+    for (text, notation) in [
         (
             "DTSTART:20260101T000000Z\nEXRULE:FREQ=DAILY\nRRULE:FREQ=DAILY",
-            Feature::ExRule,
+            Notation::ExRule,
         ),
         (
             "DTSTART:20260101T000000Z\nRRULE:FREQ=YEARLY;BYEASTER=1",
-            Feature::RruleExtension,
-        ),
-        (
-            "DTSTART:20260101T000000Z\nRRULE:FREQ=HOURLY;BYMINUTE=1,2;BYSETPOS=1",
-            Feature::ShortSetPos,
+            Notation::RruleExtension,
         ),
     ] {
         let errors = compile(&RuleSpec::new(When::Rrule(text.into()))).unwrap_err();
@@ -300,13 +296,13 @@ fn each_refused_notation_is_recognised_and_told_what_to_write() {
             (errors[0].pointer.as_str(), errors[0].code),
             ("/rrule", "rule_unsupported")
         );
-        assert!(errors[0].detail.starts_with(feature.what()), "{text}");
-        seen.push(feature);
+        assert!(errors[0].detail.starts_with(notation.what()), "{text}");
+        seen.push(notation);
     }
-    for feature in Feature::ALL {
+    for notation in Notation::ALL {
         assert!(
-            seen.contains(feature),
-            "{feature:?} is in the list but never refused here"
+            seen.contains(notation),
+            "{notation:?} is in the list but never refused here"
         );
     }
 }

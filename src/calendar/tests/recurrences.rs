@@ -57,6 +57,31 @@ fn a_week_number_alone_keeps_the_weekday_of_the_start() {
 }
 
 #[test]
+fn positions_count_within_an_hour_a_minute_or_a_second() {
+    for (rule, expected) in [
+        // The first period counts from its beginning, not from DTSTART.
+        (
+            "HOURLY;BYMINUTE=10,40;BYSECOND=5,6;BYSETPOS=1,-1",
+            ["09:40:06", "10:10:05", "10:40:06"],
+        ),
+        (
+            "MINUTELY;INTERVAL=7;BYSECOND=0,20,40;BYSETPOS=-2,9",
+            ["09:30:20", "09:37:20", "09:44:20"],
+        ),
+        (
+            "SECONDLY;BYSECOND=1,2;BYSETPOS=-1",
+            ["09:30:01", "09:30:02", "09:31:01"],
+        ),
+    ] {
+        let text = format!("DTSTART:20260101T093000Z\nRRULE:FREQ={rule};COUNT=3");
+        assert_eq!(
+            all(&text),
+            expected.map(|time| format!("2026-01-01T{time}Z"))
+        );
+    }
+}
+
+#[test]
 fn plain_and_numbered_weekdays_add_up() {
     assert_eq!(
         all(
@@ -162,6 +187,8 @@ fn impossible_recurrences_are_refused_at_once() {
         "FREQ=HOURLY;INTERVAL=24;BYHOUR=5",
         "FREQ=MINUTELY;BYMONTH=2;BYMONTHDAY=30",
         "FREQ=WEEKLY;BYMONTH=1;BYDAY=MO;BYSETPOS=2",
+        "FREQ=HOURLY;BYMINUTE=1,2;BYSETPOS=3,-3",
+        "FREQ=SECONDLY;BYSECOND=1,2;BYSETPOS=2",
         "FREQ=SECONDLY;INTERVAL=2;BYSECOND=1;COUNT=10000",
     ] {
         let errors = rrule(&format!("DTSTART:20260101T000000Z\nRRULE:{rule}"), None).unwrap_err();
@@ -181,7 +208,7 @@ proptest! {
         interval in 1..40,
         part in prop::sample::select(&[
             "", ";BYDAY=MO,FR", ";BYMONTH=3,10", ";BYHOUR=2,3;BYMINUTE=30", ";BYMONTH=3;BYDAY=SU",
-            ";BYMINUTE=0,20,40", ";COUNT=9", ";UNTIL=20300101T000000Z",
+            ";BYMINUTE=0,20,40", ";COUNT=9", ";UNTIL=20300101T000000Z", ";BYMINUTE=5,50;BYSECOND=1,2,3;BYSETPOS=2,-1",
         ][..]),
         zone in prop::sample::select(&["Europe/Berlin", "America/New_York", "Australia/Lord_Howe"][..]),
         after in 1_700_000_000_000i64..1_900_000_000_000,

@@ -3,9 +3,9 @@
 use super::{POINTER, Stamp, refuse, shown, stamp};
 use crate::civil::{DAY, END_LABEL, weekday};
 use crate::error::RuleError;
+use crate::foreign::Notation;
 use crate::rrule::days::{ByDay, DayFilter, Scope};
 use crate::rrule::{COUNT_MAX, Clock, Freq, Rrule};
-use crate::unsupported::Feature;
 use crate::zone::Zone;
 use punctual_base::time::date::civil_from_days;
 
@@ -74,7 +74,7 @@ impl Parts {
             "BYSETPOS" => self.positions = list(name, value, 1, 366, true)?,
             "BYDAY" => self.weekdays = value.split(',').map(by_day).collect::<Result<_, _>>()?,
             "WKST" => self.week_starts_on = by_day(value)?.weekday,
-            "BYEASTER" | "RSCALE" | "SKIP" => return Err(Feature::RruleExtension.refuse(POINTER)),
+            "BYEASTER" | "RSCALE" | "SKIP" => return Err(Notation::RruleExtension.refuse(POINTER)),
             _ => return Err(refuse(format!("{} is not a part of a rule", shown(name)))),
         }
         Ok(())
@@ -100,11 +100,7 @@ impl Parts {
         } else if !self.positions.is_empty() && !self.has_other_list() {
             "BYSETPOS needs another BY… part to choose from"
         } else {
-            return if !self.positions.is_empty() && freq > Freq::Daily {
-                Err(Feature::ShortSetPos.refuse(POINTER))
-            } else {
-                Ok(())
-            };
+            return Ok(());
         };
         Err(refuse(wrong))
     }
@@ -150,11 +146,15 @@ impl Parts {
     /// through all of them.
     fn clock(&self, freq: Freq, minutes: &[i64], seconds: &[i64]) -> Clock {
         let limit = |free: bool, values: &[i64]| if free { u64::MAX } else { bits(values) };
-        Clock {
-            hours: limit(self.hours.is_empty(), &self.hours),
-            minutes: limit(self.minutes.is_empty() && freq > Freq::Hourly, minutes),
-            seconds: limit(self.seconds.is_empty() && freq > Freq::Minutely, seconds),
+        let mut clock = Clock::new(
+            limit(self.hours.is_empty(), &self.hours),
+            limit(self.minutes.is_empty() && freq > Freq::Hourly, minutes),
+            limit(self.seconds.is_empty() && freq > Freq::Minutely, seconds),
+        );
+        if freq > Freq::Daily && !self.positions.is_empty() {
+            clock.choose(freq.unit(), &self.positions);
         }
+        clock
     }
 
     /// Fills in from DTSTART what the rule leaves open.

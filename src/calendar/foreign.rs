@@ -1,18 +1,18 @@
-//! The one list of notations that are known and refused.
+//! Notations of other programs that could be taken for a rule.
 //!
 //! Purpose: a reader of another scheduler's documentation gets told what to write here, instead of
-//! a syntax error. Callers: `cron::parse`, `compiled`, `instant`.
-//! Invariant: nothing is refused as `rule_unsupported` that is not in [`Feature::ALL`].
+//! a syntax error. Callers: the parsers of `cron` and `rrule`.
+//! Invariant: nothing is refused as `rule_unsupported` that is not in [`Notation::ALL`].
 
 use super::error::{Code, RuleError};
 
-macro_rules! features {
+macro_rules! notations {
     ($($(#[$doc:meta])* $name:ident: $what:literal, $instead:literal;)*) => {
         /// A notation that is recognised but not read.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Feature { $($(#[$doc])* $name,)* }
+        pub enum Notation { $($(#[$doc])* $name,)* }
 
-        impl Feature {
+        impl Notation {
             /// Every refused notation.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
@@ -31,7 +31,7 @@ macro_rules! features {
     };
 }
 
-features! {
+notations! {
     /// `@reboot`.
     Reboot: "@reboot is not a time", "start such work from the machine's own init system";
     /// `@every 10m`.
@@ -52,12 +52,9 @@ features! {
     /// `BYEASTER`, `RSCALE`, `SKIP`.
     RruleExtension: "BYEASTER, RSCALE and SKIP are extensions of RFC 5545",
         "use the rule parts of RFC 5545 itself";
-    /// `FREQ=HOURLY;BYSETPOS=1`.
-    ShortSetPos: "BYSETPOS with a FREQ below DAILY is not supported",
-        "name the minutes and seconds with BYMINUTE and BYSECOND";
 }
 
-impl Feature {
+impl Notation {
     /// The refusal, at a pointer below the rule.
     pub(crate) fn refuse(self, pointer: &str) -> RuleError {
         let detail = format!("{}: {}", self.what(), self.instead());

@@ -1,0 +1,91 @@
+//! The times of day that a recurrence with a period shorter than a day lets through.
+//!
+//! Callers: `parse` makes it, `Rrule` steps through it. Invariant: all hours that are let through are alike, so `BYSETPOS` is
+//! applied once, when the rule is compiled.
+
+/// Bits of the seconds of a minute.
+const SECONDS: u64 = (1 << 60) - 1;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Clock {
+    hours: u64,
+    /// Bits of the seconds, for each minute of an hour.
+    seconds: Vec<u64>,
+}
+
+impl Clock {
+    /// Each argument has a bit for each value that is let through.
+    pub(super) fn new(hours: u64, minutes: u64, seconds: u64) -> Self {
+        let of_minute = |minute: u32| {
+            if minutes >> minute & 1 == 1 {
+                seconds & SECONDS
+            } else {
+                0
+            }
+        };
+        Self {
+            hours,
+            seconds: (0..60).map(of_minute).collect(),
+        }
+    }
+
+    /// Of each period of `unit` seconds, keeps the times at the sorted `positions`: 1 is the first, -1 the last.
+    pub(super) fn choose(&mut self, unit: i64, positions: &[i64]) {
+        let times: Vec<i64> = (0..3_600)
+            .filter(|time| self.seconds_at(*time) >> (time % 60) & 1 == 1)
+            .collect();
+        let is_named = |position: i64| positions.binary_search(&position).is_ok();
+        for period in times.chunk_by(|a, b| a / unit == b / unit) {
+            let total = i64::try_from(period.len()).unwrap_or(0);
+            for (before, time) in (0..).zip(period) {
+                if !is_named(before + 1)
+                    && !is_named(before - total)
+                    && let Some(seconds) = self.seconds.get_mut(minute_of(*time))
+                {
+                    *seconds &= !(1 << (time % 60));
+                }
+            }
+        }
+    }
+
+    pub(super) const fn has_hour(&self, hour: i64) -> bool {
+        self.hours >> hour & 1 == 1
+    }
+
+    fn seconds_at(&self, time: i64) -> u64 {
+        self.seconds.get(minute_of(time)).copied().unwrap_or(0)
+    }
+
+    /// The first time of day of the `length` seconds from `from`, which lie in one hour.
+    pub(super) fn next(&self, from: i64, length: i64) -> Option<i64> {
+        let mut time = from;
+        while time < from + length && self.has_hour(time / 3_600) {
+            // The mask keeps seconds from now on.
+            let seconds = self.seconds_at(time) & (u64::MAX << (time % 60));
+            let found = time - time % 60 + i64::from(seconds.trailing_zeros());
+            if seconds != 0 && found < from + length {
+                return Some(found);
+            }
+            time += 60 - time % 60;
+        }
+        None
+    }
+
+    /// The last time of day of the `length` seconds up to `last`, which lie in one hour.
+    pub(super) fn prev(&self, last: i64, length: i64) -> Option<i64> {
+        let mut time = last;
+        while time > last - length && self.has_hour(time / 3_600) {
+            let seconds = self.seconds_at(time) & (u64::MAX >> (63 - time % 60));
+            let found = time - time % 60 + 63 - i64::from(seconds.leading_zeros());
+            if seconds != 0 && found > last - length {
+                return Some(found);
+            }
+            time -= time % 60 + 1;
+        }
+        None
+    }
+}
+
+fn minute_of(time: i64) -> usize {
+    usize::try_from(time / 60 % 60).unwrap_or(0)
+}
