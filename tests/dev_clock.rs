@@ -194,3 +194,18 @@ fn time_goes_on_where_it_stood_when_the_node_was_killed() {
     let next = hour(&before).map(|hour| (hour + 1) % 24);
     assert_eq!((hour(&after), after.get(13..)), (next, before.get(13..)));
 }
+
+/// At first the machine's time is ahead of the clock; later the state on disk is behind it.
+#[test]
+fn a_kill_moves_the_clock_neither_to_the_machines_time_nor_by_what_is_replayed() {
+    let node = Node::prepare();
+    let mut server = node.start();
+    for by in ["1ms", "5h", "9s"] {
+        let before = node.advance(&json!({"by": by}));
+        drop(server);
+        server = node.start();
+        let made = node.good("POST", EXECUTIONS, &json!({"kind": "k"}));
+        assert_eq!(made["created_at"], before, "after {by}");
+        node.good("POST", "/v1/cluster:snapshot", &Value::Null);
+    }
+}

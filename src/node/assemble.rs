@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::config::{ClockMode, ServeConfig};
 use crate::node::certificates::Certificates;
-use crate::node::clock::ManualClock;
+use crate::node::clock::clock_of;
 use crate::node::http_calls::HttpCalls;
 use crate::node::identity::{identify, is_drawn, presence, take_place};
 use crate::node::kept_clock::BootClock;
@@ -28,8 +28,7 @@ use punctual_api::forward::{self, Forwarded};
 use punctual_api::server;
 use punctual_api::{Api, Parts};
 use punctual_base::fault::Fault;
-use punctual_base::rt::{self, AbortOnDrop, Runtime, SystemClock, TokioRuntime};
-use punctual_base::time::{Clock, Timestamp};
+use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
 use punctual_base::width;
 use punctual_client::worker::Shutdown;
 use punctual_console::Console;
@@ -62,7 +61,7 @@ pub(super) async fn serve(
     let signals = Signals::listen()?;
     let listener = listening(config.listen, server::listen(config.listen))?;
     let (replica, unreadable) = open_state(&config, data, open_files)?;
-    let clock = clock_of(&config, &replica);
+    let clock = clock_of(&config, data, &replica)?;
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), Arc::clone(&clock)));
     let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
     let _following = tls.follow(&rt);
@@ -182,20 +181,6 @@ fn open_state(
     let store = Watched::new(Arc::new(store), Arc::new(move |fault| met.met(fault)));
     let replica = Replica::open(Arc::new(store) as Arc<dyn StateStore>)?;
     Ok((Arc::new(replica), unreadable))
-}
-
-fn clock_of(config: &ServeConfig, replica: &Replica) -> Arc<dyn Clock> {
-    match config.clock {
-        ClockMode::System => Arc::new(SystemClock),
-        ClockMode::Manual => {
-            // A data directory that has seen a time goes on from there; the leader adds what only the log knows.
-            let state = replica.resident();
-            let stored = state.cluster.corrections.shown(state.applied.now);
-            let fresh = stored <= Timestamp::EPOCH;
-            let start = if fresh { SystemClock.wall() } else { stored };
-            Arc::new(ManualClock::new(start))
-        }
-    }
 }
 
 fn kept_clock(config: &ServeConfig, data: &DataDir) -> Arc<dyn KeptClock> {

@@ -1,21 +1,67 @@
 //! The manual clock of `serve --dev --clock manual`.
 //!
 //! Purpose: people test a month-end run in a second. Wall and monotonic time move together, only when told, so the
-//! leader sees an ordinary passing of time and not a jump. Callers: `node`; the API moves it, and the leader to where the log was.
+//! leader sees an ordinary passing of time and not a jump. Callers: `node`; the API moves it.
+
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::config::{ClockMode, ServeConfig};
+use crate::node::DataDir;
+use punctual_base::fault::Fault;
+use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Millis, Timestamp};
+use punctual_leader::clock::has_begun;
+use punctual_model::command::codec;
+use punctual_rocks::log::RocksLog;
+use punctual_state::replica::Replica;
+use punctual_store::log::identity::Identity;
+use punctual_store::log::{LogBody, LogStore};
+
+/// The clock that `config` names. A manual one stands where it stood, before anybody has looked at it: the leader would take a
+/// later move for time that has passed, on top of what the log tells it.
+pub(super) fn clock_of(
+    config: &ServeConfig,
+    data: &DataDir,
+    replica: &Replica,
+) -> Result<Arc<dyn Clock>, Fault> {
+    if config.clock == ClockMode::System {
+        return Ok(Arc::new(SystemClock));
+    }
+    let state = replica.resident();
+    let mut stood = state.applied.now;
+    // After a crash the state is older than the log.
+    if Identity::read(data.path())?.is_some() && !config.accept_data_loss {
+        stood = stood.max(last_stamp(&RocksLog::open(data.path())?)?);
+    }
+    let start = match has_begun(stood) {
+        true => state.cluster.corrections.shown(stood),
+        false => SystemClock.wall(),
+    };
+    Ok(Arc::new(ManualClock::new(start)))
+}
+
+fn last_stamp(log: &dyn LogStore) -> Result<Timestamp, Fault> {
+    let last = log.status()?.last.map_or(0, |position| position.index);
+    for index in (0..=last).rev() {
+        match log.read(index, index + 1, 1)?.pop().map(|entry| entry.body) {
+            Some(LogBody::Batch(bytes)) => return Ok(codec::decode(&bytes)?.proposed_at),
+            Some(_) => {}
+            None => break,
+        }
+    }
+    Ok(Timestamp::EPOCH)
+}
 
 /// See the module.
-pub(super) struct ManualClock {
+struct ManualClock {
     now: Mutex<(Timestamp, Millis)>,
 }
 
 impl ManualClock {
     /// Standing still at `start`.
-    #[must_use]
-    pub(super) fn new(start: Timestamp) -> Self {
+    fn new(start: Timestamp) -> Self {
         // Not zero: a monotonic clock of zero would look like a machine that has just started.
         Self {
             now: Mutex::new((start, Millis::days(1))),
