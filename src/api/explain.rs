@@ -88,7 +88,7 @@ impl<'a> Sight<'a> {
             }
             Hold::Full { limit, used, until } => {
                 let more = match gate {
-                    _ if used < limit => ", the rest is kept for one that takes several",
+                    _ if used < limit => " (the rest is reserved for work with key_slots)",
                     Gate::QueueKeyLimit => " (max_leased_per_key of its queue)",
                     _ if Gate::THROTTLES.contains(&gate) => " (its throttle)",
                     _ => "",

@@ -126,7 +126,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_keys(Some(size), cursor.as_deref()).await
             };
-            let headings = ["KEY", "MAX LEASED", "RATE", "LEASED", "HELD BACK", "PAUSED"];
+            let headings = ["KEY", "MAX LEASED", "RATE", "LEASED", "PARKED", "PAUSED"];
             let row = |key: &KeyLimits| Vec::from(fields(key).map(|(_, value)| value));
             paging::list(&page, output, &headings, fetch, row).await?;
             return Ok(Code::Ok);
@@ -158,7 +158,7 @@ fn fields(key: &KeyLimits) -> [(&'static str, String); 6] {
         ),
         ("rate", shown_rate(key.rate.as_ref())),
         ("leased", number(key.leased)),
-        ("held back", number(key.parked)),
+        ("parked", number(key.parked)),
         ("paused", paused.unwrap_or_default()),
     ]
 }

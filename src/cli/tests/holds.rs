@@ -12,7 +12,7 @@ fn keys_have_limits_and_kinds_and_the_cluster_are_paused() {
     let (code, out, err) = punctual(&server.url, &put);
     assert_eq!(code, 0, "{err}");
     let shown =
-        "key         db\nmax leased  1\nrate        10 in 1m\nleased      1\nheld back   4\n";
+        "key         db\nmax leased  1\nrate        10 in 1m\nleased      1\nparked      4\n";
     assert_eq!(out, shown);
     let (line, body) = server.request(0);
     assert_eq!(line, "PUT /v1/tenants/default/keys/db");

@@ -2,7 +2,7 @@
 //!
 //! Purpose: a slot that comes free goes to a worker that waits, at once. Apply gives it to the first execution that is parked
 //! at the key, but does not know whether any worker comes for that one. If none does, this looks for the first parked one
-//! that a waiting worker takes, and offers it.
+//! that a waiting worker takes and no pause or brake holds, and offers it.
 //! Invariants:
 //! 1. What is offered here stays parked in the store until it is granted; apply grants it only while the key has a slot.
 //! 2. At most one search runs, and a key is not searched again within [`AGAIN`] unless a slot of it comes free.
@@ -20,11 +20,14 @@ use crate::office::Office;
 use crate::sweeps::has_free_slot;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::ReadyItem;
 use punctual_model::execution::Execution;
 use punctual_state::context::ready_item;
+use punctual_state::gates::{self, Gate, Subject};
+use punctual_state::replica::Replica;
 use punctual_state::resident::Resident;
-use punctual_store::{Direction, Family, KeyRange, View, keys, value};
+use punctual_store::{Direction, Family, KeyRange, keys, value};
 
 /// How long a key is left alone after a search.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -32,6 +35,15 @@ const AGAIN: Duration = Duration::from_secs(1);
 const FOUND_MAX: usize = 64;
 /// Parked executions whose rows are read together.
 const CHUNK: usize = 256;
+
+/// What may hold a whole queue or kind for long. The end of each brings a review.
+const LASTING: &[Gate] = &[
+    Gate::QueuePause,
+    Gate::QueueAccess,
+    Gate::QueueBrake,
+    Gate::KindPause,
+    Gate::KindBrake,
+];
 
 /// A concurrency key of a tenant.
 pub(super) type KeyName = (TenantNo, String);
@@ -104,10 +116,11 @@ impl Office {
             .retain(|name, _| has_free_slot(&resident, name));
         let mut takers: BTreeMap<TenantNo, Takers> = BTreeMap::new();
         let mut chosen = None;
+        let at = self.now;
         for (name, from) in &mut self.free_slots.keys {
             let of_tenant = takers
                 .entry(name.0)
-                .or_insert_with(|| takers_of(&self.claims, &resident, name.0));
+                .or_insert_with(|| takers_of(&self.claims, &resident, at, name.0));
             if of_tenant.is_empty() {
                 continue;
             }
@@ -123,10 +136,7 @@ impl Office {
         drop(resident);
         if let Some((name, takers)) = chosen {
             self.free_slots.searching = true;
-            self.job(move || {
-                let (view, _, _) = replica.view();
-                search(view.as_ref(), &name, &takers).map(Message::Parked)
-            });
+            self.job(move || search(&replica, at, &name, &takers).map(Message::Parked));
         }
     }
 
@@ -171,11 +181,24 @@ impl Office {
 }
 
 /// What workers take that wait in queues where the tenant has something parked.
-fn takers_of(claims: &crate::claims::Claims, resident: &Resident, tenant: TenantNo) -> Takers {
+fn takers_of(
+    claims: &crate::claims::Claims,
+    resident: &Resident,
+    now: Timestamp,
+    tenant: TenantNo,
+) -> Takers {
     let mut takers = Takers::new();
     for (no, row) in &resident.queues {
         let counts = resident.counts.get(&(*no, tenant));
-        if counts.is_some_and(|counts| counts.parked > 0) && claims.is_awaited(&row.id) {
+        let line = Subject {
+            tenant: Some(tenant),
+            queue: Some(*no),
+            ..Subject::default()
+        };
+        if counts.is_some_and(|counts| counts.parked > 0)
+            && claims.is_awaited(&row.id)
+            && gates::first(LASTING, resident, now, line, 0).is_none()
+        {
             let firsts = claims.firsts(&row.id).into_iter();
             let filters = firsts.filter_map(|id| Some(Arc::clone(&claims.get(id)?.filter)));
             takers.insert(*no, filters.collect());
@@ -186,10 +209,12 @@ fn takers_of(claims: &crate::claims::Claims, resident: &Resident, tenant: Tenant
 
 /// The first executions parked at a key that somebody takes. Blocks on the disk.
 fn search(
-    view: &dyn View,
+    replica: &Replica,
+    now: Timestamp,
     (tenant, key): &KeyName,
     takers: &Takers,
 ) -> Result<Vec<ReadyItem>, Fault> {
+    let (view, _, _) = replica.view();
     let prefix = keys::parked_line(*tenant, key);
     let mut range = KeyRange::prefix(&prefix);
     let mut found = Vec::new();
@@ -207,15 +232,24 @@ fn search(
             ControlFlow::Continue(())
         })?;
         let wanted: Vec<&[u8]> = rows.iter().map(Vec::as_slice).collect();
+        let mut taken = Vec::new();
         for bytes in view.multi_get(Family::Live, &wanted)?.into_iter().flatten() {
             let execution: Execution = value::decode(&bytes)?;
-            let filters = takers.get(&execution.queue).into_iter().flatten();
+            let mut filters = takers.get(&execution.queue).into_iter().flatten();
             let template = &execution.template;
-            let mut admitting = filters.filter(|f| f.admits(&template.kind, &template.requires));
-            if let (Some(_), Some(line_at)) = (admitting.next(), execution.line_at) {
-                found.push(ready_item(&execution, line_at));
+            if filters.any(|f| f.admits(&template.kind, &template.requires)) {
+                taken.push(execution);
             }
         }
+        // Apply waits while this is held, so not during the reading.
+        let resident = replica.resident();
+        taken.retain(|row| gates::first(LASTING, &resident, now, Subject::of(row), 0).is_none());
+        drop(resident);
+        found.extend(
+            taken
+                .iter()
+                .filter_map(|row| Some(ready_item(row, row.line_at?))),
+        );
         match next {
             Some(next) if found.len() < FOUND_MAX => range.from = next,
             _ => return Ok(found),

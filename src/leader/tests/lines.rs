@@ -168,6 +168,31 @@ async fn a_free_slot_goes_to_whoever_waits() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_free_slot_passes_a_paused_backlog_of_its_key() {
+    let cluster = Cluster::one(34).await;
+    let leader = cluster.leader().await;
+    at_level_2(&cluster).await;
+    limit_key(&leader, Some(1), None).await;
+    let (mut paused, mut claim) = blocked(2, &leader).await;
+    let mut keyed = template();
+    keyed.concurrency_key = Some("k".into());
+    paused.concurrency_key = Some("k".into());
+    claim.wait = Millis::secs(10);
+    submit_many(&leader, "work", 1, &keyed).await;
+    let mut held = leader.claim(claim.clone()).await.expect("an answer");
+    submit_many(&leader, "work", 2_000, &paused).await;
+    submit_many(&leader, "work", 3, &keyed).await;
+    for n in 0..3 {
+        let begin = Instant::now();
+        claim.reports = held.leases.iter().map(complete).collect();
+        held = leader.claim(claim.clone()).await.expect("an answer");
+        assert_eq!(held.leases.len(), 1, "number {n}");
+        assert!(begin.elapsed().as_millis() < 50, "{:?}", begin.elapsed());
+    }
+    cluster.check();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_short_claim_gets_what_stands_behind_a_key_that_has_become_full() {
     let cluster = Cluster::one(32).await;
     let leader = cluster.leader().await;
