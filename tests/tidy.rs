@@ -42,7 +42,10 @@ const ROOMS: &[(&str, &[&str])] = &[
     ),
 ];
 
-const FILE_LINES_MAX: usize = 600;
+const FILE_LINES_MAX: usize = 450;
+/// For tests, and for [`TABLES`].
+const LONG_FILE_LINES_MAX: usize = 600;
+const TABLES: &[&str] = &["src/config/keys.rs", "src/console/actions.rs"];
 const FUNCTION_LINES_MAX: usize = 70;
 const EMPTY_NAMES: &[&str] = &[
     "utils", "util", "common", "manager", "helper", "helpers", "misc",
@@ -261,10 +264,13 @@ fn files_are_short_documented_and_named() {
     let mut broken = Vec::new();
     for (path, text) in &sources() {
         let lines = text.lines().count();
-        if lines > FILE_LINES_MAX {
-            broken.push(format!(
-                "{path}: {lines} lines; the bound is {FILE_LINES_MAX}"
-            ));
+        let is_test = is_test_file(path) || path.starts_with("src/state/reference");
+        let bound = match is_test || TABLES.contains(&path.as_str()) {
+            true => LONG_FILE_LINES_MAX,
+            false => FILE_LINES_MAX,
+        };
+        if lines > bound {
+            broken.push(format!("{path}: {lines} lines; the bound is {bound}"));
         }
         if !text.starts_with("//!") {
             broken.push(format!("{path}: no module doc on its first line"));
@@ -365,20 +371,20 @@ fn every_function_of_the_reading_lists_exists() {
 }
 
 #[test]
-fn every_fault_of_others_has_a_test_that_exists() {
-    let text = fs::read_to_string(root().join("tests/elsewhere.md")).expect("tests/elsewhere.md");
+fn every_promise_and_every_fault_of_others_has_a_test_that_exists() {
+    let text = [include_str!("promises.md"), include_str!("elsewhere.md")].concat();
     let all: String = sources().into_values().collect();
     let mut broken = Vec::new();
     let rows: Vec<_> = text.lines().filter(|l| l.starts_with("| `")).collect();
     for row in &rows {
         let tests = row.rsplit('|').nth(1).unwrap_or_default();
         let names: Vec<_> = tests.split('`').skip(1).step_by(2).collect();
-        let is_gone = |name: &&str| !all.contains(&format!("fn {name}()"));
+        let is_gone = |name: &&str| !all.contains(&format!("fn {name}("));
         if names.is_empty() || names.iter().any(is_gone) {
             broken.push((*row).to_owned());
         }
     }
-    assert!(rows.len() > 80, "found only {} rows", rows.len());
+    assert!(rows.len() > 125, "found only {} rows", rows.len());
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 

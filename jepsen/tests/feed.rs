@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use jepsen::bench::load::submit_batches;
 use jepsen::bench::workloads::put_schedules;
+use jepsen::chaos::dice::Dice;
 use jepsen::cluster::{Cluster, TOKEN};
 use jepsen::http::Api;
 use jepsen::observe::{EXECUTIONS, SCHEDULES};
@@ -95,10 +96,14 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
         .build()
         .expect("a client");
     let (mut seen, mut lives) = (Vec::new(), 0);
+    let seed = std::env::var_os("PROPTEST_RNG_SEED").and_then(|text| text.to_str()?.parse().ok());
+    let mut dice = Dice::new(seed.unwrap_or(1), "consumer");
     let reading = async {
         while seen.len() < BATCHES * ITEMS {
             lives += 1;
-            consume(&client, &urls[lives % 3], 1 + lives * 7 % 13, &mut seen).await;
+            let life = consume(&client, &urls[dice.below(3)], dice.below(14), &mut seen);
+            // From a millisecond to a minute: it also dies while it connects or waits.
+            let _killed = timeout(Duration::from_millis(1 << dice.below(17)), life).await;
             sleep(Duration::from_millis(5)).await;
         }
     };
@@ -123,10 +128,7 @@ async fn a_consumer_that_is_killed_and_resumes_sees_each_change_once_in_order() 
         let (page, _) = until("the node's feed", WIDE, read).await.expect("in time");
         assert_eq!(page["events"], json!(seen), "node {node}");
     }
-    eprintln!(
-        "{} events in {lives} lives, over 3 killed leaders",
-        seen.len()
-    );
+    eprintln!("{lives} lives, over 3 killed leaders");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,12 +1,14 @@
 //! `punctual execution …`
 
 mod list;
+mod show;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use self::show::show;
 use super::args::{pair, span};
 use super::body::{Body, PayloadArgs};
 use super::dead_letters;
@@ -16,13 +18,12 @@ use super::failure::Failure;
 use super::http_call::HttpArgs;
 use super::key::PlacementArgs;
 use super::notify::NotifyArgs;
-use super::occurrence::{brief, millis, shown};
 use super::output::Output;
 use super::retry;
 use punctual_client::{Answer, Client};
 use punctual_wire::{
-    Attempt, Cancel, CancelMode, Cancelled, DeadLetterChoice, Execution, ExecutionState, Instant,
-    Replay, Reschedule, Span,
+    Cancel, CancelMode, Cancelled, DeadLetterChoice, Execution, ExecutionState, Instant, Replay,
+    Reschedule, Span,
 };
 
 /// Wait of a bare `--wait`.
@@ -366,87 +367,5 @@ async fn wait_for(
                 _ => Code::StillOpen,
             });
         }
-    }
-}
-
-fn show(e: &Execution, output: &Output) {
-    let cancel = e.cancel.as_ref().map(|c| {
-        format!(
-            "asked by {} at {} {}",
-            c.by,
-            c.at,
-            c.reason.as_deref().unwrap_or_default()
-        )
-    });
-    output.record(&[
-        ("execution", e.execution_id.clone()),
-        ("state", e.state.as_str().to_owned()),
-        ("waiting for", e.waiting_for.clone().unwrap_or_default()),
-        ("why", e.final_reason.clone().unwrap_or_default()),
-        ("schedule", e.schedule_id.clone().unwrap_or_default()),
-        ("kind", e.kind.clone()),
-        ("queue", e.queue.clone()),
-        ("payload", e.payload.as_ref().map(brief).unwrap_or_default()),
-        ("after", e.after.join(", ")),
-        ("nominal", shown(e.nominal_at)),
-        ("due", shown(e.due_at)),
-        ("started", shown(e.started_at)),
-        ("finished", shown(e.finished_at)),
-        ("late by", e.lateness_ms.map(millis).unwrap_or_default()),
-        ("next attempt", shown(e.next_attempt_at)),
-        ("cancel", cancel.unwrap_or_default()),
-        ("progress", brief(&e.progress)),
-        ("replay of", e.replay_of.clone().unwrap_or_default()),
-        ("operation", e.operation.clone().unwrap_or_default()),
-        ("replayed as", e.replayed_as.clone().unwrap_or_default()),
-        ("result", brief(&without_output(&e.result))),
-    ]);
-    show_output(&e.result, output);
-    for attempt in &e.attempts {
-        show_attempt(attempt, output);
-    }
-}
-
-fn show_attempt(a: &Attempt, output: &Output) {
-    let outcome = a.outcome.as_deref().unwrap_or("under way");
-    let ended = shown(a.ended_at);
-    output.line(&format!(
-        "attempt {}  {outcome}  token {}  {} … {ended}  {}",
-        a.attempt,
-        a.fencing_token,
-        shown(a.leased_at),
-        a.worker_id,
-    ));
-    let Ok(error) = a.error.parse::<punctual_wire::WorkerError>() else {
-        return;
-    };
-    if let Some(message) = &error.message {
-        let kind = error.kind.as_deref().unwrap_or("error");
-        output.line(&format!("    {kind}: {message}"));
-    }
-    show_output(&error.details, output);
-}
-
-/// The output of a process that `punctual worker` kept, for people.
-fn show_output(json: &punctual_wire::Json, output: &Output) {
-    let Ok(value) = json.parse::<serde_json::Value>() else {
-        return;
-    };
-    if let Some(text) = value
-        .get("output")
-        .and_then(|o| o.as_str())
-        .filter(|t| !t.is_empty())
-    {
-        output.block(text);
-    }
-}
-
-fn without_output(json: &punctual_wire::Json) -> punctual_wire::Json {
-    let Ok(mut value) = json.parse::<serde_json::Value>() else {
-        return json.clone();
-    };
-    match value.as_object_mut().and_then(|o| o.remove("output")) {
-        Some(_) => punctual_wire::Json::from_value(&value).unwrap_or_default(),
-        None => json.clone(),
     }
 }

@@ -2,11 +2,14 @@
 
 use super::signed;
 
+/// One stream of choices.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Dice(u64);
+pub struct Dice(u64);
 
 impl Dice {
-    pub(super) fn new(seed: u64, stream: &str) -> Self {
+    /// Equal seeds and names give equal choices.
+    #[must_use]
+    pub fn new(seed: u64, stream: &str) -> Self {
         let mix = |mut dice: Self, byte| Self(dice.draw() ^ u64::from(byte));
         stream.bytes().fold(Self(seed), mix)
     }
@@ -18,7 +21,8 @@ impl Dice {
         z ^ (z >> 31)
     }
 
-    pub(super) fn below(&mut self, bound: usize) -> usize {
+    /// From 0 up to `bound`, which is left out.
+    pub fn below(&mut self, bound: usize) -> usize {
         usize::try_from(self.draw() % bound.max(1) as u64).unwrap_or(0)
     }
 

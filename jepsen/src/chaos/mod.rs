@@ -15,7 +15,7 @@
 
 pub mod check;
 mod client;
-mod dice;
+pub mod dice;
 mod edn;
 mod history;
 pub mod nemesis;

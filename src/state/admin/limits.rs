@@ -84,3 +84,6 @@ fn promote(context: &mut Context<'_>, tenant: TenantNo, key: &str) -> Result<(),
     let free = context.free_slots(tenant, key).min(PROMOTED_MAX);
     parking::promote_heads(context, tenant, key, (free, PROMOTED_MAX)).map(drop)
 }
+
+#[cfg(test)]
+mod tests;

@@ -98,6 +98,10 @@ fn what_was_under_way_when_it_engaged_is_spared_and_opens_nothing() {
     world.report("w", &good, complete());
     assert_eq!(brake(&world).state(), Engaged);
     assert_eq!(one(&mut world, complete()), Opening);
+    assert!(
+        world.effects.contains(&Effect::ReviewAdmission),
+        "the leader does not wait for the time of the next probe"
+    );
     world.report("w", &bad, fail());
     let row = world.must_open(&bad.execution);
     assert_eq!(

@@ -194,6 +194,9 @@ mod tests {
         assert!(plain(&"ü".repeat(1_000)).len() <= MESSAGE_MAX);
         let long = ["a", "b", "c"].map(|letter| letter.repeat(150)).join(" ");
         assert_eq!(plain(&long).len(), MESSAGE_MAX);
+        // What stands beyond the bound does not change the group.
+        let full = "x".repeat(MESSAGE_MAX - 3) + " 1,";
+        assert_eq!(plain(&format!("{full} 2")), plain(&full));
     }
 
     #[test]

@@ -262,6 +262,17 @@ fn an_after_end_rule_plans_from_the_end_of_what_ran() {
 }
 
 #[test]
+fn the_end_of_an_after_end_rule_is_inclusive() {
+    let mut world = World::new();
+    let mut definition = spec(When::AfterEnd(Millis::minutes(10)));
+    definition.rule.end_at = Some(minute(10));
+    put(&mut world, definition);
+    let id = fire(&mut world, None);
+    world.cancel(&id, CancelMode::Request);
+    assert_eq!(status(&world).next, Some(planned(minute(10))));
+}
+
+#[test]
 fn an_after_end_rule_waits_for_everything_open() {
     let mut world = World::new();
     put(&mut world, spec(When::AfterEnd(Millis::minutes(10))));

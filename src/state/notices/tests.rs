@@ -145,6 +145,7 @@ fn skips_that_nobody_wanted_and_a_pause_of_its_own_are_told() {
         "s did not run 3 times from 2027-01-15T08:02:00Z to 2027-01-15T08:04:00Z: misfire";
     let paused = "s has paused itself after 3 failures in a row";
     assert_eq!(texts, [skipped, paused]);
+    assert_eq!(told(&world)[0]["nominal_at"], "2027-01-15T08:02:00.000Z");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use punctual_base::ids::Kind;
 use punctual_base::time::Millis;
 use punctual_model::command::Expect;
 use punctual_model::command::admin::PauseScope;
+use punctual_model::command::executions::CancelMode;
 use punctual_model::command::outcome::{GrantRefusal, GrantResult};
 use punctual_model::queue::QueueSpec;
 
@@ -119,4 +120,30 @@ fn many_held_heads_are_let_by_in_bounded_steps() {
     world.put_key("k", Some(1));
     assert_eq!(passed(&world), 20);
     world.grant("w1", &last);
+}
+
+#[test]
+fn one_that_ends_while_parked_is_not_kept_as_parked() {
+    let mut world = World::new();
+    let (_, first, _) = a_line_of_two(&mut world);
+    world.cancel(&first, CancelMode::Request);
+    assert!(!world.must_have_ended(&first).execution.parked);
+}
+
+#[test]
+fn slots_that_were_too_few_are_kept_from_smaller_work() {
+    let mut world = World::new();
+    world.raise_level(2);
+    world.put_key("k", Some(2));
+    let holder = keyed(&mut world, "default");
+    let lease = world.grant("w1", &holder).lease;
+    let mut wanted = submission(world.now);
+    wanted.template.concurrency_key = Some("k".into());
+    wanted.template.key_slots = Some(2);
+    let large = world.submit(wanted);
+    let small = keyed(&mut world, "default");
+    assert_eq!(refusal(&mut world, &large), GrantRefusal::Throttled);
+    assert_eq!(refusal(&mut world, &small), GrantRefusal::KeyFull);
+    world.report("w1", &lease, complete());
+    world.grant("w1", &large);
 }

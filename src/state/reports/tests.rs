@@ -527,6 +527,18 @@ fn an_error_over_the_bound_is_dropped_and_marked() {
 }
 
 #[test]
+fn a_result_over_the_bound_is_dropped_and_marked() {
+    let (mut world, id, lease) = one_leased();
+    let action = ReportAction::Complete {
+        result: vec![b'1'; punctual_model::execution::RESULT_MAX + 1],
+        truncated: false,
+    };
+    world.report("w1", &lease, action);
+    let done = world.must_have_ended(&id);
+    assert!(done.truncated && done.result.is_empty());
+}
+
+#[test]
 fn a_word_on_a_chosen_id_finds_its_tenant() {
     let mut world = World::new();
     let mut submission = submission(world.now);

@@ -5,8 +5,9 @@ use crate::testkit::{LEASE, World, complete, fail, submission};
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::executions::ExecutionCommand;
+use punctual_model::command::leases::RevokeCause;
 use punctual_model::command::{Command, Expect};
-use punctual_model::execution::FinalReason;
+use punctual_model::execution::{FinalReason, RELEASES_AT_ONCE_MAX};
 
 fn ask(world: &mut World, id: &ExecutionId, due_at: Option<Timestamp>) -> Outcome {
     world.one(Command::Execution(ExecutionCommand::Reschedule(
@@ -117,4 +118,19 @@ fn one_that_is_put_off_lets_another_of_its_key_go() {
     does(&ask(&mut world, &first, Some(later)), Written::Updated);
     assert_eq!(parked(&world), [false, false]);
     world.grant("w", &second);
+}
+
+#[test]
+fn one_that_backs_off_before_it_ever_started_gets_a_due_time_instead() {
+    let mut world = World::new();
+    let id = world.plain();
+    for _ in 0..=RELEASES_AT_ONCE_MAX {
+        let lease = world.grant("w", &id).lease;
+        world.revoke(RevokeCause::Undelivered, &lease);
+    }
+    assert!(world.must_open(&id).next_attempt_at.is_some());
+    let later = world.now.plus(Millis::hours(1));
+    does(&ask(&mut world, &id, Some(later)), Written::Updated);
+    let row = world.must_open(&id);
+    assert_eq!((row.due_at, row.next_attempt_at), (later, None));
 }

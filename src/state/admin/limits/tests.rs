@@ -1,0 +1,75 @@
+//! Limits that change, and how many there may be.
+
+use super::*;
+use crate::apply::apply_batch;
+use crate::testkit::*;
+use punctual_base::time::Millis;
+use punctual_model::command::outcome::GrantResult;
+use punctual_model::command::{Batch, Expect};
+use punctual_model::policy::RateLimit;
+use punctual_model::queue::KeyState;
+use punctual_model::tenant::TenantSpec;
+use punctual_store::log::Position;
+
+fn a_key(key: String, rate: Option<RateLimit>) -> PutKey {
+    PutKey {
+        tenant: tenant_id("default"),
+        key,
+        max_leased: Some(9),
+        rate,
+    }
+}
+
+#[test]
+fn a_changed_rate_of_a_key_or_a_tenant_owes_nothing_to_the_former_one() {
+    let puts: [fn(&mut World, Option<RateLimit>) -> Outcome; 2] = [
+        |world, rate| world.one(a_key("k".into(), rate).into()),
+        |world, rate| {
+            let spec = TenantSpec {
+                rate,
+                ..TenantSpec::default()
+            };
+            world.put_tenant("default", spec, Expect::Any)
+        },
+    ];
+    for put in puts {
+        let mut world = World::new();
+        let mut wanted = submission(world.now);
+        wanted.template.concurrency_key = Some("k".into());
+        let granted = [1, 1, 2].map(|count| {
+            let (per, burst) = (Millis::hours(1), 1);
+            put(&mut world, Some(RateLimit { count, per, burst }));
+            let id = world.submit(wanted.clone());
+            matches!(world.grant_all("w", &[&id])[..], [GrantResult::Granted(_)])
+        });
+        assert_eq!(granted, [true, false, true]);
+    }
+}
+
+#[test]
+fn keys_with_limits_are_bounded() {
+    let mut world = World::new();
+    // In memory only: a recount of so many rows after each entry would take seconds.
+    let others = (1..KEYS_MAX).map(|n| ((TENANT, n.to_string()), KeyState::default()));
+    world.state.keys.extend(others);
+    let put = |key: &str| by_anyone(a_key(key.into(), None).into(), None);
+    let batch = Batch {
+        proposed_at: START,
+        term: 1,
+        commands: ["last", "too-many", "1"].map(put).into(),
+    };
+    let position = Position {
+        term: 1,
+        leader: 1,
+        index: 1,
+    };
+    let applied = apply_batch(&mut world.state, &world.store, position, &batch).unwrap();
+    assert!(matches!(
+        applied.outcomes[..],
+        [
+            Outcome::Written { .. },
+            Outcome::Refused(Refusal::QuotaExceeded { .. }),
+            Outcome::Written { .. }
+        ]
+    ));
+}
