@@ -53,7 +53,9 @@ fn keys_are_full_or_empty_of_parked(state: &Resident, executions: &[Execution]) 
         let leased = state.lease(e.tenant, &e.id).is_some();
         let entry = offered.entry((e.tenant, name)).or_default();
         match (leased, e.state, e.parked) {
-            (true, _, _) | (false, ExecutionState::Ready, false) => entry.0 += 1,
+            (true, _, _) | (false, ExecutionState::Ready, false) => {
+                entry.0 += u64::from(e.template.key_slots.unwrap_or(1))
+            }
             (false, ExecutionState::Ready, true) => entry.1 += 1,
             _ => {}
         }
