@@ -44,7 +44,6 @@ pub struct TokenSpec {
 /// A token's row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Its name.
     pub id: TokenId,
     /// What a person defined.
     pub spec: TokenSpec,

@@ -155,7 +155,6 @@ impl Tally {
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Its name.
     pub id: OperationId,
     /// Whose work it is about.
     pub tenant: TenantNo,

@@ -58,7 +58,6 @@ pub struct QueueRetention {
 /// A queue's row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// Its name.
     pub id: QueueId,
     /// What a person defined.
     pub spec: QueueSpec,

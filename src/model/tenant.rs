@@ -42,7 +42,6 @@ impl Default for TenantSpec {
 /// A tenant's row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenant {
-    /// Its name.
     pub id: TenantId,
     /// What a person defined.
     pub spec: TenantSpec,

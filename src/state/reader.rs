@@ -46,7 +46,6 @@ pub enum Found {
 }
 
 impl Found {
-    /// The row.
     #[must_use]
     pub fn execution(&self) -> &Execution {
         match self {

@@ -36,7 +36,6 @@ pub struct Parts<'a> {
     pub object: &'a str,
     /// Its owner, or the tenant itself.
     pub tenant: Option<&'a str>,
-    /// Its name.
     pub id: &'a str,
 }
 

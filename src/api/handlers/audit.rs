@@ -20,7 +20,6 @@ use punctual_wire as wire;
 /// Owner of records about the cluster, tenants, queues and kinds.
 const NOBODY: TenantNo = TenantNo(0);
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![

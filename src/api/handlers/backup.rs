@@ -41,7 +41,6 @@ const TAR: &str = "application/x-tar";
 const BYTES: &str = "application/octet-stream";
 const LOG_PAGE: u64 = 1 << 20;
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![

@@ -31,7 +31,6 @@ const CLOCK_FOLLOWED: Duration = Duration::from_secs(10);
 /// How often what is waited for is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let mut rows = members_and_log();

@@ -28,7 +28,6 @@ const WALK: Duration = Duration::from_secs(50);
 /// Nobody wants what is ready if no worker has taken it for so long.
 const TAKEN_WITHIN: Duration = Duration::from_secs(1);
 
-/// The row.
 #[must_use]
 pub(super) fn route() -> Route {
     Route::new("POST", "/v1/dev/clock:advance", "advanceClock", handler!(advance))

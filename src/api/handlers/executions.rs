@@ -31,7 +31,6 @@ use punctual_wire::limits;
 const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
 const ITEM: &str = "/v1/tenants/{tenant}/executions/{execution}";
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let mut rows = writes();

@@ -14,7 +14,6 @@ use punctual_base::ids::Kind;
 use punctual_model::command::admin::PauseScope;
 use punctual_wire as wire;
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let act = |pattern, id, handler: Handler, summary| {

@@ -18,7 +18,6 @@ use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
 use punctual_wire as wire;
 use punctual_wire::limits;
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let mut rows = claims();

@@ -25,7 +25,6 @@ use punctual_wire as wire;
 
 const COLLECTION: &str = "/v1/operations";
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let steers = |pattern, id, handler: Handler, summary| {

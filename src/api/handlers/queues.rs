@@ -23,7 +23,6 @@ const ITEM: &str = "/v1/queues/{queue}";
 /// Tenants shown in statistics.
 const TENANTS_SHOWN: usize = 1_000;
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let mut rows = definitions();

@@ -13,7 +13,6 @@ use punctual_wire as wire;
 const COLLECTION: &str = "/v1/tenants/{tenant}/schedules";
 const ITEM: &str = "/v1/tenants/{tenant}/schedules/{schedule}";
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let mut rows = puts();

@@ -26,7 +26,6 @@ use punctual_wire as wire;
 const ITEM: &str = "/v1/tenants/{tenant}";
 const KEY: &str = "/v1/tenants/{tenant}/keys/{key}";
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     let mut rows = tenants();

@@ -16,7 +16,6 @@ use punctual_base::ids::WorkerId;
 use punctual_leader::WorkerSeen;
 use punctual_wire as wire;
 
-/// The rows.
 #[must_use]
 pub fn routes() -> Vec<Route> {
     vec![

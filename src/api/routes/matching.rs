@@ -112,7 +112,6 @@ impl Routes {
         Self { rows, root }
     }
 
-    /// The rows.
     pub fn iter(&self) -> impl Iterator<Item = &Route> {
         self.rows.iter().map(|(_, route)| route)
     }

@@ -95,9 +95,7 @@ pub struct AdvanceRetention {
 /// Creates or replaces a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutTenant {
-    /// Its name.
     pub tenant: TenantId,
-    /// Its definition.
     pub spec: TenantSpec,
     /// What must hold.
     pub expect: Expect,
@@ -125,9 +123,7 @@ pub struct PutFeed {
 /// Creates or replaces a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutQueue {
-    /// Its name.
     pub queue: QueueId,
-    /// Its definition.
     pub spec: QueueSpec,
     /// What must hold.
     pub expect: Expect,
@@ -136,7 +132,6 @@ pub struct PutQueue {
 /// Deletes a queue that holds no open execution and that no schedule names (else refused `queue_in_use`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteQueue {
-    /// Its name.
     pub queue: QueueId,
     /// What must hold.
     pub expect: Expect,
@@ -240,9 +235,7 @@ pub struct RaiseLevel {
 /// Creates or replaces a token. A secret belongs to one token only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutToken {
-    /// Its name.
     pub token: TokenId,
-    /// Its definition.
     pub spec: TokenSpec,
     /// What must hold.
     pub expect: Expect,
@@ -251,7 +244,6 @@ pub struct PutToken {
 /// Ends a token and those that it minted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeToken {
-    /// Its name.
     pub token: TokenId,
 }
 

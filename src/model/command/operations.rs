@@ -97,7 +97,6 @@ pub enum OperationItem {
 pub struct UpdateSchedule {
     /// Owner.
     pub tenant: TenantId,
-    /// Its name.
     pub id: ScheduleId,
     /// What must hold.
     pub expect: Expect,
@@ -109,7 +108,6 @@ pub struct UpdateSchedule {
 pub struct BackfillOccurrence {
     /// Owner.
     pub tenant: TenantId,
-    /// Its name.
     pub id: ScheduleId,
     /// Which schedule of that name.
     pub incarnation: u64,

@@ -67,11 +67,9 @@ pub struct Seen {
 pub struct PutSchedule {
     /// Owner; must exist.
     pub tenant: TenantId,
-    /// Its name.
     pub id: ScheduleId,
     /// Queue of its executions; created if it does not exist.
     pub queue: QueueId,
-    /// Its definition.
     pub spec: ScheduleSpec,
     pub plan: Plan,
     /// `None`: the action saw no schedule of that name.
@@ -92,7 +90,6 @@ pub struct PutSchedule {
 pub struct DeleteSchedule {
     /// Owner.
     pub tenant: TenantId,
-    /// Its name.
     pub id: ScheduleId,
     /// What must hold.
     pub expect: Expect,
@@ -103,7 +100,6 @@ pub struct DeleteSchedule {
 pub struct PauseSchedule {
     /// Owner.
     pub tenant: TenantId,
-    /// Its name.
     pub id: ScheduleId,
     /// What must hold.
     pub expect: Expect,
@@ -117,7 +113,6 @@ pub struct PauseSchedule {
 pub struct ResumeSchedule {
     /// Owner.
     pub tenant: TenantId,
-    /// Its name.
     pub id: ScheduleId,
     /// What must hold.
     pub expect: Expect,
@@ -134,7 +129,6 @@ pub struct ResumeSchedule {
 pub struct RetimeSchedule {
     /// Owner.
     pub tenant: TenantNo,
-    /// Its name.
     pub id: ScheduleId,
     /// What the leader read.
     pub seen: Seen,
@@ -151,7 +145,6 @@ pub struct RetimeSchedule {
 pub struct TriggerSchedule {
     /// Owner.
     pub tenant: TenantId,
-    /// Its name.
     pub id: ScheduleId,
     /// JSON text instead of the template's payload.
     pub payload: Option<Vec<u8>>,
@@ -181,7 +174,6 @@ pub enum Step {
 pub struct FireOccurrences {
     /// Owner.
     pub tenant: TenantNo,
-    /// Its name.
     pub id: ScheduleId,
     /// What the leader read.
     pub seen: Seen,
@@ -198,7 +190,6 @@ pub struct FireOccurrences {
 pub struct RemoveSchedule {
     /// Owner.
     pub tenant: TenantNo,
-    /// Its name.
     pub id: ScheduleId,
     /// Which schedule of that name.
     pub incarnation: u64,

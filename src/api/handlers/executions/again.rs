@@ -15,7 +15,6 @@ use punctual_model::command::outcome::Outcome;
 use punctual_wire as wire;
 use punctual_wire::limits;
 
-/// The rows.
 pub(super) fn routes() -> Vec<Route> {
     const REPLAY: &[Code] = &[
         Code::TenantNotFound,

@@ -15,7 +15,6 @@ use punctual_wire as wire;
 /// Groups of one answer.
 const GROUPS_SHOWN: usize = 1_000;
 
-/// The row.
 pub(super) fn route() -> Route {
     Route::new(
         "GET",
