@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use jepsen::cluster::Cluster;
+use jepsen::cluster::{Cluster, binary};
 use jepsen::http::Api;
 use jepsen::observe::{EXECUTIONS, submit};
-use jepsen::wait::WIDE;
+use jepsen::wait::{self, WIDE};
 use reqwest::Method;
 use serde_json::json;
 
@@ -84,6 +84,163 @@ async fn an_old_copy_of_a_data_directory_is_refused_before_it_takes_part() {
     assert_kept(&api, other, "after", 50).await;
 }
 
+async fn says(cluster: &Cluster, node: usize, words: &str) {
+    let said = wait::until(words, WIDE, || async {
+        cluster.log_has(node, words).then_some(())
+    });
+    assert!(said.await.is_ok(), "{words}: {}", cluster.log_tail(node));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_elects_nobody_while_the_only_node_that_has_more_is_down() {
+    let mut cluster = Cluster::start(3, "").await.expect("a cluster that starts");
+    let api = cluster.api().expect("a client");
+    let (data, backup) = (cluster.data_dir(1), cluster.dir().join("backup"));
+    cluster.kill(1);
+    cluster.kill(2);
+    copy(&data, &backup);
+    cluster.spawn(1).expect("a process");
+    write(&api, "e", 20).await;
+    cluster.kill(0);
+    cluster.kill(1);
+    fs::remove_dir_all(&data).expect("removed");
+    copy(&backup, &data);
+    cluster.spawn(1).expect("a process");
+    cluster.spawn(2).expect("a process");
+    says(&cluster, 1, "is a copy").await;
+    assert!(
+        cluster
+            .leader_of(&[1, 2], Duration::from_secs(2))
+            .await
+            .is_err()
+    );
+    cluster.spawn(0).expect("a process");
+    assert_last_kept(&api, "e-19").await;
+}
+
+async fn assert_last_kept(api: &Api, id: &str) {
+    let kept = api
+        .retry(Method::GET, &format!("{EXECUTIONS}/{id}"), None, WIDE)
+        .await;
+    assert!(kept.is_ok_and(|answer| answer.ok()), "{id} is lost");
+}
+
+/// Runs what is added to it with a small, empty disk of its own at `dir`.
+fn on_a_small_disk(dir: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    command
+        .args([
+            "-rm",
+            "sh",
+            "-c",
+            "mount -t tmpfs -o size=48m none \"$0\" && exec \"$@\"",
+        ])
+        .arg(dir);
+    command
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
+    let mut cluster = Cluster::start(3, "disk_reserve = 0\n")
+        .await
+        .expect("a cluster that starts");
+    if !on_a_small_disk(cluster.dir())
+        .arg("true")
+        .status()
+        .is_ok_and(|status| status.success())
+    {
+        return println!("SKIPPED: this user may not mount a tmpfs in a namespace");
+    }
+    (0..3).for_each(|i| cluster.kill(i));
+    for i in 0..3 {
+        let mut node = on_a_small_disk(&cluster.data_dir(i));
+        node.arg(binary());
+        cluster.spawn_as(i, node, &[]).expect("a process");
+    }
+    cluster.ready(WIDE).await.expect("ready");
+    let api = cluster.api().expect("a client");
+    write(&api, "e", 20).await;
+    let fillers = [0, 1, 2].map(|i| {
+        format!(
+            "/proc/{}/root{}/filler",
+            cluster.pid(i).expect("it runs"),
+            cluster.data_dir(i).display()
+        )
+    });
+    let fill = || async {
+        for (i, filler) in fillers.iter().enumerate() {
+            let file = fs::File::options().create(true).append(true).open(filler);
+            let _until_full =
+                file.and_then(|mut file| std::io::copy(&mut std::io::repeat(0), &mut file));
+            let body = json!({"kind": "k", "payload": noise(i).repeat(20)});
+            let _may_fail =
+                tokio::time::timeout(Duration::from_millis(300), submit(&api, &body)).await;
+        }
+        // Without a majority the last one has nothing to write.
+        ((0..3)
+            .filter(|i| cluster.log_has(*i, "the disk is full"))
+            .count()
+            >= 2)
+            .then_some(())
+    };
+    wait::until("full disks", WIDE, fill)
+        .await
+        .expect("noticed");
+    for filler in fillers {
+        fs::remove_file(filler).expect("room");
+    }
+    cluster
+        .ready(WIDE)
+        .await
+        .expect("the same processes are ready again");
+    assert_last_kept(&api, "e-19").await;
+    write(&api, "new", 1).await;
+}
+
+/// Stops a node and flips a bit in its largest table.
+async fn damage(cluster: &mut Cluster, ill: usize) {
+    // A planned stop writes everything to tables.
+    cluster.signal(ill, "TERM").expect("a signal");
+    cluster.exited(ill, WIDE).await.expect("a stop");
+    let table = largest_table(&cluster.data_dir(ill));
+    let file = fs::File::options().read(true).write(true).open(&table);
+    let (file, mut byte) = (file.expect("the table"), [0]);
+    let middle = fs::metadata(&table).expect("its size").len() / 3;
+    file.read_exact_at(&mut byte, middle).expect("a byte");
+    file.write_all_at(&[byte[0] ^ 1], middle).expect("a flip");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lead() {
+    let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
+    let api = cluster.api().expect("a client");
+    write(&api, "e", 300).await;
+    damage(&mut cluster, 0).await;
+    cluster.spawn(0).expect("a process");
+    let says_so = || async {
+        let _read = api
+            .at(0, Method::GET, &format!("{EXECUTIONS}?limit=1000"), None)
+            .await;
+        let ready = api.at(0, Method::GET, "/readyz", None).await.ok()?;
+        (!ready.ok() && ready.body.to_string().contains("cannot be read")).then_some(())
+    };
+    wait::until("readiness to say it", WIDE, says_so)
+        .await
+        .expect("said");
+    // The leader itself reads the rows of an operation.
+    let cancel = json!({"action": "cancel", "filter": {"queue": "q", "state": ["ready"]}});
+    let _it_may_be_gone = api
+        .retry(
+            Method::POST,
+            "/v1/operations",
+            Some(&cancel),
+            Duration::from_secs(2),
+        )
+        .await;
+    let said = stopped(&mut cluster, 0).await;
+    assert!(said.contains("punctual backup restore"), "{said}");
+}
+
 /// The largest table of a node's state.
 fn largest_table(data: &Path) -> PathBuf {
     let generations = fs::read_dir(data.join("state")).expect("the state");
@@ -104,16 +261,7 @@ async fn a_node_that_cannot_read_its_state_leaves_the_work_to_the_others() {
     write(&api, "e", 300).await;
     let leader = cluster.leader(WIDE).await.expect("a leader");
     let (ill, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    // A planned stop writes everything to tables.
-    cluster.signal(ill, "TERM").expect("a signal");
-    cluster.exited(ill, WIDE).await.expect("a stop");
-    let table = largest_table(&cluster.data_dir(ill));
-    let file = fs::File::options().read(true).write(true).open(&table);
-    let (file, mut byte) = (file.expect("the table"), [0]);
-    let middle = fs::metadata(&table).expect("its size").len() / 3;
-    file.read_exact_at(&mut byte, middle).expect("a byte");
-    file.write_all_at(&[byte[0] ^ 1], middle).expect("a flip");
-
+    damage(&mut cluster, ill).await;
     cluster.spawn(ill).expect("a process");
     cluster.ready(WIDE).await.expect("ready");
     for i in 0..300 {

@@ -73,3 +73,36 @@ async fn every_disk_is_lost_in_turn_and_no_write_is() {
         .await;
     kept.expect("an answer").success().expect("it is kept");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_nodes_found_nothing_while_one_is_away_and_join_when_the_cluster_is_back() {
+    let mut cluster = Cluster::start(3, SECRET).await.expect("a cluster");
+    let api = cluster.api().expect("a client");
+    submit(&api, &json!({"execution_id": "first", "kind": "k"}))
+        .await
+        .expect("a write");
+    (0..3).for_each(|node| cluster.kill(node));
+    let aside = cluster.dir().join("aside");
+    fs::remove_dir_all(cluster.data_dir(0)).expect("removed");
+    fs::rename(cluster.data_dir(1), &aside).expect("moved");
+    cluster.spawn(0).expect("a process");
+    cluster.spawn(1).expect("a process");
+    says(&cluster, 0, "is empty and waits").await;
+    assert!(
+        cluster
+            .leader_of(&[0, 1], std::time::Duration::from_secs(1))
+            .await
+            .is_err()
+    );
+    // The second disk was only not mounted.
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
+    fs::rename(aside, cluster.data_dir(1)).expect("moved");
+    cluster.spawn(1).expect("a process");
+    cluster.spawn(2).expect("a process");
+    says(&cluster, 0, "this node votes").await;
+    let kept = api
+        .retry(Method::GET, &format!("{EXECUTIONS}/first"), None, WIDE)
+        .await;
+    kept.expect("an answer").success().expect("it is kept");
+}

@@ -133,3 +133,20 @@ async fn a_removed_node_says_so_and_stops() {
         .await
         .expect("two members");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_hears_nobody_is_not_ready() {
+    let cluster = Cluster::start(3, SECRET)
+        .await
+        .expect("a cluster that starts");
+    let api = cluster.api().expect("a client");
+    let leader = cluster.leader(WIDE).await.expect("a leader");
+    for node in [leader, (leader + 1) % 3] {
+        cluster.signal(node, "STOP").expect("a signal");
+    }
+    let unready = || async {
+        let answer = api.at((leader + 2) % 3, Method::GET, "/readyz", None).await;
+        answer.ok().filter(|answer| !answer.ok())
+    };
+    wait::until("503", WIDE, unready).await.expect("not ready");
+}

@@ -191,7 +191,7 @@ impl Verdict {
         self.total.merge(&report.counters);
         self.hash = self.hash.rotate_left(1) ^ report.hash;
         let counted = |name: &str| report.counters.get(name);
-        let is_calm = counted("faults") < 5 && args.ill.is_none();
+        let is_calm = counted("faults") < 5 && counted("ills") == 0;
         if counted("acked") < 200 || counted("virtual_ms") < 20_000 || is_calm {
             self.thin += 1;
         }

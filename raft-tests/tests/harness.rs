@@ -88,6 +88,21 @@ fn a_node_with_an_old_copy_stops_and_the_others_go_on() {
 }
 
 #[test]
+fn a_copy_waits_for_those_who_have_more() {
+    bears(Ill::UnwitnessedCopy);
+}
+
+#[test]
+fn an_empty_disk_is_refused_under_its_old_id() {
+    bears(Ill::WipedDisk);
+}
+
+#[test]
+fn nothing_new_is_written_beside_an_old_build() {
+    bears(Ill::Upgrade);
+}
+
+#[test]
 fn wrong_clocks_with_one_voter_down_move_no_time() {
     bears(Ill::SkewedElection);
 }

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::keys::KEYS;
+use super::keys::keys;
 use super::read::{self, PEERS, Places};
 use super::{ConfigError, Overrides, Problem, ServeConfig};
 
@@ -101,7 +101,7 @@ impl Loaded {
     pub fn settings(&self) -> Vec<Setting> {
         let is_secret_known = self.config.peer_secrets.are_set();
         let told = is_secret_known && self.config.peer_secret_file.is_none();
-        let keys = KEYS.iter().filter_map(|key| {
+        let keys = keys().filter_map(|key| {
             let value = (key.get)(&self.config);
             (value.is_some() || (key.path == SECRET && told)).then(|| Setting {
                 key: key.path,

@@ -5,7 +5,7 @@
 //! Callers: `cli::serve` and `cli::config` read it, `node::run` takes it. It uses `calendar` for durations and `raft` for the form of secrets,
 //! and starts nothing.
 //! Invariants:
-//! 1. One table, [`keys::KEYS`], says what each key is called, means, defaults to and may be; the reader and
+//! 1. One table, [`keys::keys`], says what each key is called, means, defaults to and may be; the reader and
 //!    `config/reference.toml` both come from it.
 //! 2. A [`ServeConfig`] that passed [`ServeConfig::check`] is complete: nothing in it is looked up elsewhere.
 //! 3. Unknown keys are refused, never ignored.

@@ -1,6 +1,6 @@
 //! Reading a configuration file: text to values, every mistake with its place.
 //!
-//! Callers: `config`. Invariant: what is not in [`KEYS`] is refused with the nearest key that is.
+//! Callers: `config`. Invariant: what is not in [`keys`] is refused with the nearest key that is.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::keys::{KEYS, Key, PEER_KEYS, PeerKey};
+use super::keys::{Key, PEER_KEYS, PeerKey, keys};
 use super::{PeerConfig, ServeConfig};
 
 /// The key of the list of nodes.
@@ -161,7 +161,7 @@ impl Reader<'_> {
             if path == PEERS {
                 self.places.insert(PEERS, self.place(at));
                 self.peers(value);
-            } else if let Some(key) = KEYS.iter().find(|k| k.path == path) {
+            } else if let Some(key) = keys().find(|k| k.path == path) {
                 self.set(key, value);
             } else if is_section(&path) {
                 match value.get_ref() {
@@ -244,7 +244,7 @@ fn names(keys: &[PeerKey]) -> String {
 }
 
 fn is_section(path: &str) -> bool {
-    KEYS.iter().any(|k| {
+    keys().any(|k| {
         k.path
             .strip_prefix(path)
             .is_some_and(|rest| rest.starts_with('.'))
@@ -253,8 +253,7 @@ fn is_section(path: &str) -> bool {
 
 fn unknown(path: &str) -> String {
     let last = path.rsplit('.').next().unwrap_or(path);
-    let nearest = KEYS
-        .iter()
+    let nearest = keys()
         .map(|k| {
             let own = k.path.rsplit('.').next().unwrap_or(k.path);
             let distance = distance(k.path, path).min(distance(own, last));

@@ -2,7 +2,7 @@
 //!
 //! Callers: a test that compares it with the file in the repository, and `punctual serve --print-reference`.
 
-use super::keys::{KEYS, Key, PEER_KEYS, Scope};
+use super::keys::{Key, PEER_KEYS, Scope, keys};
 
 const HEAD: &str = "\
 # Every configuration key of `punctual serve --config FILE`, with its default.
@@ -17,7 +17,7 @@ const HEAD: &str = "\
 pub fn render() -> String {
     let mut out = String::from(HEAD);
     let mut section = "";
-    for key in KEYS {
+    for key in keys() {
         let (of, name) = key.path.rsplit_once('.').unwrap_or(("", key.path));
         if of != section {
             out.push_str(&format!("\n[{of}]\n"));

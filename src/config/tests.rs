@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::keys::KEYS;
+use super::keys::keys;
 use super::*;
 
 fn repo(path: &str) -> PathBuf {
@@ -30,13 +30,13 @@ fn an_empty_file_is_the_default_and_usable() {
 
 #[test]
 fn every_documented_default_is_the_real_one() {
-    for key in KEYS.iter().filter(|k| !k.default.is_empty()) {
+    for key in keys().filter(|k| !k.default.is_empty()) {
         let text = format!("{} = {}\n", key.path, key.default);
         let config = ServeConfig::parse(&text).unwrap();
         assert_eq!(config, ServeConfig::default(), "{}", key.path);
         assert_eq!((key.get)(&config).as_deref(), Some(key.default));
     }
-    for key in KEYS.iter().filter(|k| k.default.is_empty()) {
+    for key in keys().filter(|k| k.default.is_empty()) {
         let text = format!("{} = {}\n", key.path, key.example);
         let config = ServeConfig::parse(&text).unwrap();
         let shown = Some(key.example).filter(|_| key.path != "peer_secret");

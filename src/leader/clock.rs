@@ -76,8 +76,6 @@ pub struct ClockBounds {
     pub skew: Millis,
     /// `max_clock_leap`: from trusted time without anybody's word.
     pub leap: Millis,
-    /// A leap beyond that moves calendar time only. Off for the drawn faults of the simulation, whose checks know one reading of time.
-    pub corrects: bool,
 }
 
 /// What a node that was elected does about its clock.

@@ -100,7 +100,7 @@ crate::metrics! {
             "Rows of ready lines that the leader looked at in the store: each long line once after an election, and what is granted of it.";
         ClockBehind: Gauge "leader_clock_behind_seconds" Seconds []
             "How far the leader's wall clock is behind the time of the log."
-            => "Above 1 s: its clock was set back by less than `max_clock_leap`. Time goes at half speed until it has caught up.";
+            => "Above 1 s: its clock was set back by a few seconds. Time goes at half speed until it has caught up.";
         ClockReplanning: Gauge "leader_clock_replanning" Count []
             "1 while schedules and due times are planned anew after the clock was set, else 0.";
         ClockUnconfirmed: Gauge "leader_clock_unconfirmed" Count []

@@ -73,7 +73,6 @@ impl LeaderSettings {
             clock: ClockBounds {
                 skew: Millis(500),
                 leap: Millis::minutes(1),
-                corrects: true,
             },
             commands_max: 50_000,
             bytes_max: 64 * 1024 * 1024,
@@ -95,6 +94,8 @@ pub struct LeaderParts {
     pub peers: Arc<dyn PeerClocks>,
     /// Trusted time of earlier starts.
     pub kept_clock: Arc<dyn KeptClock>,
+    /// Called when this node is elected and cannot lead.
+    pub on_unfit: Box<dyn Fn() + Send + Sync>,
     /// Bounds.
     pub settings: LeaderSettings,
 }
@@ -111,6 +112,7 @@ pub(super) struct Shared {
     /// A copy of those in the state, if there are any: asking for it never waits for apply.
     corrections: Mutex<Option<Arc<Corrections>>>,
     kept_clock: Arc<dyn KeptClock>,
+    pub(super) on_unfit: Box<dyn Fn() + Send + Sync>,
     pub(super) board: Arc<Board>,
     pub(super) workers: Mutex<Workers>,
     pub(super) finals: FinalWaiters,
@@ -183,6 +185,7 @@ impl Leader {
             clock: Mutex::new(clock),
             corrections: Mutex::new(None),
             kept_clock: parts.kept_clock,
+            on_unfit: parts.on_unfit,
             board: Arc::new(Board::new(parts.settings.node)),
             workers: Mutex::new(Workers::default()),
             finals: FinalWaiters::default(),

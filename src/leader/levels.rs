@@ -8,7 +8,7 @@
 
 use crate::Unavailable;
 use crate::proposer::Parcel;
-use punctual_base::record;
+use punctual_base::canary::planted;
 use punctual_base::rt::Runtime;
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, RaiseLevel};
@@ -29,8 +29,10 @@ fn common(consensus: &dyn Consensus, now: Millis) -> Option<u16> {
     let members = &status.members;
     let others = members.voters.keys().chain(members.learners.keys());
     others
-        .filter(|node| **node != status.id)
-        .try_fold(record::level(), |level, node| Some(level.min(reads(node)?)))
+        .filter(|node| **node != status.id && !planted("level_raised_early"))
+        .try_fold(consensus.reads(), |level, node| {
+            Some(level.min(reads(node)?))
+        })
 }
 
 /// The command that raises the cluster above `level`, if all members read more. With it the cluster gets a number of its
@@ -40,7 +42,7 @@ pub(super) fn raise(
     runtime: &dyn Runtime,
     level: u16,
 ) -> Option<Parcel> {
-    if level >= record::level() {
+    if level >= consensus.reads() {
         return None;
     }
     let now = runtime.clock().monotonic();
@@ -81,6 +83,7 @@ pub fn check(needed: u16, level: u16) -> Result<(), Unavailable> {
 mod tests {
     use super::*;
     use crate::testing::Cluster;
+    use punctual_base::record;
 
     const READS: u16 = record::LEVEL;
 

@@ -150,12 +150,12 @@ pub(super) async fn follow(shared: Arc<Shared>) {
             let _quiet = tokio::time::timeout(OBSERVE, changed).await;
             continue;
         }
-        let ended = hold(&shared, status.term).await;
-        match ended {
+        match hold(&shared, status.term).await {
             Ended::Stopping => return,
             Ended::Deposed => tracing::info!(term = status.term, "out of office"),
             Ended::Unfit(why) => {
                 tracing::error!(term = status.term, "cannot lead: {why}");
+                (shared.on_unfit)();
                 let _moved = shared.consensus.transfer_leader(None).await;
             }
         }
@@ -334,6 +334,7 @@ impl Office {
         // What changed before that is seen here, what changes later through it.
         self.ended = self.is_deposed();
         loop {
+            self.watch();
             self.take_mail();
             self.take_answers();
             self.beat();

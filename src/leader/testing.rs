@@ -374,6 +374,7 @@ impl Cluster {
                 runtime: Arc::new(runtime),
                 peers: Arc::<SaidVerdict>::clone(&verdict),
                 kept_clock: Arc::new(NothingKept),
+                on_unfit: Box::new(|| {}),
                 settings: LeaderSettings::new(id),
             })
         };

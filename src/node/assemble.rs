@@ -16,12 +16,12 @@ use crate::config::{ClockMode, ServeConfig};
 use crate::node::certificates::Certificates;
 use crate::node::clock::clock_of;
 use crate::node::http_calls::HttpCalls;
-use crate::node::identity::{identify, is_drawn, presence, take_place};
+use crate::node::identity::{enter, identify, is_drawn, or_begin_anew, presence};
 use crate::node::kept_clock::BootClock;
 use crate::node::resources::{disk_reserve, recent_free_bytes};
 use crate::node::settings::{api_config, leader_settings, members, raft_settings, server_config};
 use crate::node::stop::{Signals, end_process, raft_hook};
-use crate::node::unreadable::Unreadable;
+use crate::node::unreadable::{Unreadable, stop_if_damaged};
 use crate::node::{DataDir, NodeError, upkeep};
 use punctual_api::access::FirstToken;
 use punctual_api::forward::{self, Forwarded};
@@ -82,6 +82,7 @@ pub(super) async fn serve(
         runtime: Arc::clone(&rt),
         peers: Arc::new(peers),
         kept_clock: kept_clock(&config, data),
+        on_unfit: Box::new(stop_if_damaged(Arc::clone(&replica))),
         settings,
     });
     let on_fault: upkeep::OnFault = Arc::new(|fault| end_process(fault));
@@ -131,6 +132,7 @@ async fn wind_down(
         signal,
         "stopping: finishing what is in hand (a second signal ends at once)"
     );
+    super::full_disk::give_up();
     api.begin_stop();
     if let Some(calls) = calls {
         calls.drain();
@@ -196,7 +198,7 @@ struct Raft {
     node: Arc<TokioNode>,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
-    _replacement: Option<AbortOnDrop>,
+    _entrance: Option<AbortOnDrop>,
 }
 
 async fn start_raft(
@@ -210,14 +212,15 @@ async fn start_raft(
     if config.accept_data_loss {
         accept_loss(config, data, &replica.applied())?;
     }
-    let log = RocksLog::open(data.path())?;
+    let log: Arc<dyn LogStore> = Arc::new(RocksLog::open(data.path())?);
     let presence = presence(config, data, replica, tls, rt.as_ref())?;
+    let presence = or_begin_anew(presence, config, Arc::downgrade(&log));
     let transport = TcpTransport::new(presence.clone(), Arc::clone(&rt));
     let parts = NodeParts {
         id: config.node_id,
         cluster: config.cluster_name.clone(),
         settings: raft_settings(config),
-        log: Arc::new(log) as Arc<dyn LogStore>,
+        log,
         remembered: Remembered::open(data.path())?,
         machine: Arc::clone(replica) as Arc<dyn Machine>,
         transport: Arc::new(transport.clone()),
@@ -226,7 +229,8 @@ async fn start_raft(
         on_stop: raft_hook(data.path().to_owned()),
     };
     let members = members(config);
-    let (join, id) = (config.join || is_drawn(config), config.node_id);
+    let id = config.node_id;
+    let is_alone = !config.join && members.len() == 1 && !is_drawn(config);
     let introduced = match presence.births.is_new() || config.join {
         true => introduce(&transport, id, &members),
         false => Box::pin(std::future::ready(())),
@@ -235,7 +239,7 @@ async fn start_raft(
     let starting = handle.spawn(async move {
         let (node, handler) = TokioNode::start(parts).await?;
         introduced.await;
-        if !join {
+        if is_alone {
             node.found(members).await?;
         }
         Ok::<_, Fault>((node, handler))
@@ -246,7 +250,7 @@ async fn start_raft(
     let node = Arc::new(node);
     let consensus: std::sync::Weak<dyn Consensus> = Arc::downgrade(&node) as _;
     let greetings = presence.get_to_know(&transport, consensus, &rt);
-    let replacement = take_place(config, &node, rt.as_ref());
+    let entrance = enter(config, &node, rt.as_ref());
     let listener = match config.peer_listen {
         Some(address) => Some(listen_for_peers(address, presence, handler, rt)?),
         None => None,
@@ -255,7 +259,7 @@ async fn start_raft(
         node,
         _listener: listener,
         _greetings: greetings.into(),
-        _replacement: replacement,
+        _entrance: entrance,
     })
 }
 

@@ -1,19 +1,22 @@
 //! Who this node is to the others: the number in its configuration, or one that it draws because that belongs to a lost disk.
 //!
-//! Callers: `node::assemble`. Invariant: the id is on disk before Raft starts, and never changes. A node with a drawn id founds nothing.
+//! Callers: `node::assemble`. Invariant: the id is on disk before Raft starts, and never changes once the log holds anything.
+//! A node with a drawn id founds nothing.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::os::unix::process::CommandExt;
+use std::sync::{Arc, Weak};
 
 use crate::config::ServeConfig;
 use crate::node::certificates::Certificates;
 use crate::node::settings::{members, own_address};
-use crate::node::stop::{end_process_refused, end_process_taken};
+use crate::node::stop::{end_process_refused, end_process_taken, own_command};
 use crate::node::{DataDir, NodeError};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_raft::net::{Presence, Refusal, Refusals, Standing, TcpTransport, introduce};
 use punctual_raft::{TokioNode, drawn_id, name_of};
 use punctual_state::replica::Replica;
+use punctual_store::log::LogStore;
 use punctual_store::log::births::Births;
 use punctual_store::log::identity::Identity;
 
@@ -69,24 +72,52 @@ pub(super) async fn identify(
     Ok(config)
 }
 
-/// Lets a node with a drawn id ask for the vote of its name, until it has it.
-pub(super) fn take_place(
+/// An empty node that started while the others were down hears only later that its `node_id` belongs to a lost disk. It
+/// starts once more then, and [`identify`] draws an id.
+pub(super) fn or_begin_anew(
+    mut own: Presence,
+    config: &ServeConfig,
+    log: Weak<dyn LogStore>,
+) -> Presence {
+    if config.join || is_drawn(config) || !(own.secrets.are_set() || own.tls.is_some()) {
+        return own;
+    }
+    let (stop, directory) = (Arc::clone(&own.on_refused), config.data_dir.clone());
+    let one_at_a_time = parking_lot::Mutex::new(());
+    own.on_refused = Arc::new(move |why, by| {
+        let _turn = one_at_a_time.lock();
+        let held = log.upgrade().and_then(|log| log.status().ok());
+        let is_empty = held.is_some_and(|held| held.vote.is_none() && held.last.is_none());
+        if why == Refusal::Replaced && is_empty && Identity::give_up(&directory).is_ok() {
+            let error = own_command().exec();
+            tracing::error!(%error, "cannot start again under a new id");
+        }
+        stop(why, by);
+    });
+    own
+}
+
+/// Lets a node found a cluster with the others or, if its id is drawn, ask for the vote of its name.
+pub(super) fn enter(
     config: &ServeConfig,
     node: &Arc<TokioNode>,
     rt: &dyn Runtime,
 ) -> Option<AbortOnDrop> {
     let others = config.peers.iter().filter(|peer| peer.id != config.node_id);
     let others: Vec<_> = others.map(|peer| peer.peer_addr.clone()).collect();
-    if !is_drawn(config) || others.is_empty() {
+    if others.is_empty() || (config.join && !is_drawn(config)) {
         return None;
     }
     let (node, own) = (Arc::clone(node), own_address(config));
+    let founders = (!is_drawn(config)).then(|| members(config));
     let task = async move {
-        if let Err(holder) = node.take_place(own, others).await {
+        if let Some(founders) = founders {
+            node.found_with(founders).await;
+        } else if let Err(holder) = node.take_place(own, others).await {
             end_process_taken(holder);
         }
     };
-    Some(rt.spawn("replacement", Box::pin(task)).into())
+    Some(rt.spawn("entrance", Box::pin(task)).into())
 }
 
 pub(super) fn presence(

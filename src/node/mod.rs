@@ -11,6 +11,7 @@ mod assemble;
 mod certificates;
 mod clock;
 mod data_dir;
+mod full_disk;
 mod http_calls;
 mod identity;
 mod kept_clock;
@@ -76,7 +77,12 @@ pub type Tell = Box<dyn Fn(&str) + Send + Sync>;
 ///
 /// # Errors
 /// [`NodeError`] when it cannot start.
-pub fn run(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
+pub fn run(config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
+    full_disk::wait(&config);
+    live(config, tell).inspect_err(|error| full_disk::outlast(error))
+}
+
+fn live(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
     let first = first_token(&config, tell)?;
     logging::install(&config.log).map_err(NodeError::Config)?;
     stop::end_process_on_panic();

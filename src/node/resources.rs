@@ -101,7 +101,7 @@ fn share(limit: u64, wanted: u32, peers: bool) -> Option<OpenFiles> {
 }
 
 /// Bytes that this user may still write to the disk of `path`; `None` when the system does not say.
-fn free_bytes(path: &Path) -> Option<u64> {
+pub(super) fn free_bytes(path: &Path) -> Option<u64> {
     let disk = nix::sys::statvfs::statvfs(path).ok()?;
     Some(disk.blocks_available().saturating_mul(disk.fragment_size()))
 }

@@ -68,7 +68,6 @@ pub(super) fn leader_settings(config: &ServeConfig) -> LeaderSettings {
         clock: ClockBounds {
             skew: config.max_clock_skew.into(),
             leap: config.max_clock_leap.into(),
-            corrects: true,
         },
         ..LeaderSettings::new(config.node_id)
     }

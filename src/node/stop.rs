@@ -4,6 +4,7 @@
 //! looks alive.
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,8 +28,16 @@ pub(super) fn end_process_on_panic() {
     }));
 }
 
+/// What started this process, for a start in its place.
+pub(super) fn own_command() -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
+    command.args(std::env::args_os().skip(1));
+    command
+}
+
 /// Ends the process because of a fault: going on could corrupt the state.
 pub(super) fn end_process(fault: &Fault) -> ! {
+    super::full_disk::outlast(fault);
     match fault {
         // The text says what to do, and starting again is not it.
         Fault::Lost(what) | Fault::Diverged(what) => tracing::error!("this node stops: {what}"),

@@ -1,15 +1,17 @@
 //! What a node does when it cannot read its own state.
 //!
 //! Purpose: a damaged block answers 500 for ever and may be asked for by the leader's loop, while the other nodes have the same
-//! rows whole. So a node with others beside it stops, and they serve. One that is alone goes on with what can be read.
+//! rows whole. So a node with others beside it stops, and they serve. One that is alone goes on with what can be read, unless
+//! its leader needs the rest.
 //! Callers: `node::assemble` puts it around the state's store.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use super::stop::end_process;
 use punctual_base::fault::Fault;
 use punctual_raft::{Consensus, unreadable};
+use punctual_state::replica::Replica;
 
 /// Decides, once it knows whom to ask about the members.
 #[derive(Default)]
@@ -39,6 +41,18 @@ impl Unreadable {
                 "part of the state cannot be read, and no other node has it: requests for it are answered 500, the rest goes \
                  on. Check the disk"
             );
+        }
+    }
+}
+
+/// For a leader that cannot lead: with a damaged state it would take office and leave it for ever.
+pub(super) fn stop_if_damaged(replica: Arc<Replica>) -> impl Fn() {
+    move || {
+        if let Some(fault) = replica.store().damage() {
+            end_process(&Fault::Lost(format!(
+                "it cannot lead without a part of its state that cannot be read ({fault}), and no other node has it. Check the \
+                 disk. If this comes again after a start: punctual backup restore"
+            )));
         }
     }
 }

@@ -70,7 +70,7 @@ impl Clocks {
         self.0.lock().values().copied().collect()
     }
 
-    fn keep(&self, members: &BTreeMap<u64, NodeAddress>, measured: Vec<PeerClock>) {
+    pub(super) fn keep(&self, members: &BTreeMap<u64, NodeAddress>, measured: Vec<PeerClock>) {
         let mut table = self.0.lock();
         table.retain(|node, _| members.contains_key(node));
         for said in measured {
@@ -115,6 +115,9 @@ pub(super) fn others<R: NodeRuntime>(shared: &Shared<R>) -> BTreeMap<u64, NodeAd
 }
 
 async fn round<R: NodeRuntime>(shared: &Shared<R>) {
+    if shared.status().members.voters.is_empty() {
+        return; // What founders have measured stays.
+    }
     let others = others(shared);
     let asked = others.iter().map(|(id, address)| ask(shared, *id, address));
     let answers = futures::future::join_all(asked).await;

@@ -57,7 +57,7 @@ impl<R: NodeRuntime> Shared<R> {
     /// Resolves when node `leader` has not been heard as the leader for so long that others have elected one. A machine
     /// that vanished, or is stopped, breaks no connection: without this, callers would wait for their whole deadline.
     async fn silence_of(&self, leader: u64) {
-        let allowed = Duration::from_millis(self.settings.election_max_ms.saturating_mul(4));
+        let allowed = self.settings.leader_silence();
         let asked = tokio::time::Instant::now();
         loop {
             let heard = *self.heard.lock();
@@ -316,6 +316,19 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
             Some(last) if from <= last.index => self.shared.log.read(from, last.index + 1, bytes),
             _ => Ok(Vec::new()),
         }
+    }
+
+    fn reads(&self) -> u16 {
+        self.shared.settings.reads
+    }
+
+    fn is_left_out(&self) -> bool {
+        let (status, heard) = (self.status(), *self.shared.heard.lock());
+        let is_member = status.members.voters.contains_key(&status.id)
+            || status.members.learners.contains_key(&status.id);
+        let is_led =
+            heard.is_some_and(|(_, at)| at.elapsed() < self.shared.settings.leader_silence());
+        !(is_member && (is_led || status.is_leader()))
     }
 
     fn peer_clocks(&self) -> Vec<PeerClock> {

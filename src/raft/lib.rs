@@ -36,6 +36,7 @@ mod clocks;
 mod consensus;
 mod detector;
 mod divergence;
+mod founding;
 mod incoming;
 mod log;
 mod loss;
@@ -280,6 +281,16 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// The other members' wall clocks as measured last, by node; the newest at most seconds old when they answer.
     fn peer_clocks(&self) -> Vec<PeerClock>;
+
+    /// The highest feature level that this node reads.
+    fn reads(&self) -> u16 {
+        punctual_base::record::level()
+    }
+
+    /// Whether this node is no member, or follows a leader that has fallen silent. Raft names that leader until it hears of another.
+    fn is_left_out(&self) -> bool {
+        false
+    }
 
     /// Adds an empty node as a learner. Repeating it with the same address changes nothing.
     fn add_learner(

@@ -194,8 +194,9 @@ impl<R: NodeRuntime> Client<R> {
 
     /// If one lost piece ended the transfer, a large image would never cross a link that breaks now and then.
     async fn send_piece(&self, piece: &Request) -> Result<Reply, Rpc<R>> {
+        const RETRIES: u32 = 2;
         let idle = self.settings.snapshot_idle();
-        for _ in 0..self.settings.snapshot_piece_retries {
+        for _ in 0..RETRIES {
             match self.call(self.lane, piece, idle).await {
                 Err(RPCError::Network(_)) => {}
                 answer => return answer,

@@ -137,7 +137,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             return Err(Fault::invariant("node ids begin at 1"));
         }
         super::loss::compare(parts.log.as_ref(), parts.machine.as_ref())?;
-        let recall = super::recall::Recall::new(&parts.log.status()?);
+        let recall = super::recall::Recall::new(&parts.log.status()?, parts.remembered.is_copy());
         let config = library_config(&parts.cluster, &parts.settings, recall.is_done())?;
         let stop = Stop::new(parts.on_stop);
         let network = Network::new(

@@ -9,7 +9,10 @@
 //! 1. A node says of its log only what is committed and on its disk: no leader can take that away.
 //! 2. Until all others have answered, or [`ASK`] has passed, a node that was started again gives no vote, stands for no
 //!    election and takes no entries.
+//! 3. A directory that knows itself to be a copy waits for all voters however long it takes: the silent one may be the only
+//!    one that has what the copy lacks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,6 +29,8 @@ use punctual_base::rt::TaskHandle;
 use punctual_store::log::LogStatus;
 use punctual_store::log::witness::Witnessed;
 
+type Nodes = BTreeMap<u64, super::NodeAddress>;
+
 /// How long a node that starts waits for those that do not answer.
 const ASK: Duration = Duration::from_secs(1);
 /// Pause before it asks them again.
@@ -38,10 +43,10 @@ pub(super) struct Recall {
 
 impl Recall {
     /// For a node whose log stands at `status`: an empty one has nothing to forget.
-    pub(super) fn new(status: &LogStatus) -> Self {
+    pub(super) fn new(status: &LogStatus, is_copy: bool) -> Self {
         let is_empty = status.vote.is_none() && status.last.is_none();
         Self {
-            is_done: AtomicBool::new(is_empty),
+            is_done: AtomicBool::new(is_empty && !is_copy),
         }
     }
 
@@ -104,7 +109,13 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
         let Some(shared) = weak.upgrade().filter(|shared| !shared.recall.is_done()) else {
             return;
         };
-        let _some_are_silent = tokio::time::timeout(ASK, ask_all(&shared)).await;
+        let _some_are_silent = tokio::time::timeout(ASK, ask_all(&shared, clocks::others)).await;
+        if shared.remembered.is_copy()
+            && !planted("copy_does_not_wait")
+            && let Err(fault) = adopt_copy(&shared).await
+        {
+            shared.stop.because(&fault);
+        }
         if !shared.stop.is_told() {
             shared.recall.is_done.store(true, Ordering::Release);
             shared.raft.runtime_config().elect(true);
@@ -113,8 +124,34 @@ pub(super) fn start<R: NodeRuntime>(shared: &Arc<Shared<R>>) -> TaskHandle {
     shared.rt.spawn("raft-recall", Box::pin(task))
 }
 
-/// Returns when every other member has answered.
-async fn ask_all<R: NodeRuntime>(shared: &Shared<R>) {
+fn other_voters<R: NodeRuntime>(shared: &Shared<R>) -> Nodes {
+    let mut voters = shared.status().members.voters;
+    voters.remove(&shared.id);
+    voters
+}
+
+async fn adopt_copy<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
+    // Raft shows no members before it has shown what its log holds.
+    while shared.log.status()?.last.is_some() && shared.status().last_log.is_none() {
+        tokio::time::sleep(AGAIN).await;
+    }
+    if !other_voters(shared).is_empty() {
+        tracing::warn!(
+            "this data directory is a copy: it takes no part until all other voters have answered. If it was made after this node \
+             last ran and a voter is gone for good, delete the file `remembered` in it and start again"
+        );
+        ask_all(shared, other_voters).await;
+        // A crash costs them up to a minute of what they remember. A leader that they elect without this node has every entry.
+        tokio::time::sleep(shared.settings.leader_silence() * 3).await;
+    }
+    if !shared.stop.is_told() {
+        shared.remembered.adopt();
+    }
+    R::blocking(|| shared.remembered.write())
+}
+
+/// Returns when all of `whom` have answered.
+async fn ask_all<R: NodeRuntime>(shared: &Shared<R>, whom: fn(&Shared<R>) -> Nodes) {
     // Raft shows no members before it has shown what its log holds.
     let mut watching = shared.raft.metrics();
     while shared.status().last_log.is_none() && shared.status().term == 0 {
@@ -122,7 +159,7 @@ async fn ask_all<R: NodeRuntime>(shared: &Shared<R>) {
             return;
         }
     }
-    let mut silent = clocks::others(shared);
+    let mut silent = whom(shared);
     loop {
         let asked = silent.iter().map(|(id, at)| clocks::ask(shared, *id, at));
         for (answer, _) in futures::future::join_all(asked).await.into_iter().flatten() {

@@ -33,7 +33,6 @@ use super::types::{
 };
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
-use punctual_base::record;
 use punctual_store::log::LogRecord;
 
 /// How long an append may be held back for a lagging apply.
@@ -171,7 +170,7 @@ async fn answer<R: NodeRuntime>(
 fn clock<R: NodeRuntime>(shared: &Shared<R>, from: u64) -> Reply {
     Reply::Clock {
         wall: shared.rt.clock().wall().millis(),
-        reads: record::level(),
+        reads: shared.settings.reads,
         own: recall::own(shared),
         yours: recall::of(shared, from),
         digests: shared.machine.digests(),

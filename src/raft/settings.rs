@@ -50,8 +50,8 @@ pub struct RaftSettings {
     pub leader_restore: bool,
     /// Whether a node with an empty disk gets the vote of its name without an operator.
     pub auto_replace: bool,
-    /// How often a piece of a snapshot is sent again before the transfer begins anew.
-    pub snapshot_piece_retries: u32,
+    /// The highest feature level that this node reads. The simulation lowers it to play an older build.
+    pub reads: u16,
 }
 
 /// Largest proposal.
@@ -79,7 +79,7 @@ impl Default for RaftSettings {
             clock_skew_max_ms: 500,
             leader_restore: false,
             auto_replace: true,
-            snapshot_piece_retries: 2,
+            reads: punctual_base::record::level(),
         }
     }
 }
@@ -126,6 +126,11 @@ impl RaftSettings {
 
     pub(super) fn snapshot_install(&self) -> Duration {
         Duration::from_millis(self.snapshot_install_ms)
+    }
+
+    /// After so long without a word of their leader, the others have elected a new one.
+    pub(super) fn leader_silence(&self) -> Duration {
+        Duration::from_millis(self.election_max_ms.saturating_mul(4))
     }
 
     pub(super) fn retry_pause(&self) -> Duration {

@@ -232,6 +232,11 @@ pub trait StateStore: View + 'static {
     /// [`Fault::Storage`].
     fn flush(&self) -> Result<(), Fault>;
 
+    /// The first read that failed, if the store is [`Watched`].
+    fn damage(&self) -> Option<Fault> {
+        None
+    }
+
     /// A consistent image that later writes do not change. Cheap; hold it for seconds, not hours.
     fn snapshot(&self) -> Arc<dyn View>;
 

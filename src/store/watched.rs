@@ -5,7 +5,7 @@
 //! Callers: `node` puts it around the state's store and decides what follows.
 //! Invariant: answers and errors are those of the store inside.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::{
     Checkpoint, Direction, Family, KeyRange, Staging, StateStore, View, Visit, WriteBatch,
@@ -18,17 +18,25 @@ pub type OnUnreadable = Arc<dyn Fn(&Fault) + Send + Sync>;
 /// The store, or an image of it, with its hook.
 pub struct Watched<V: ?Sized> {
     told: OnUnreadable,
+    damage: Arc<OnceLock<Fault>>,
     inner: Arc<V>,
 }
 
 impl<V: ?Sized> Watched<V> {
     /// Puts `told` around `inner`.
     pub fn new(inner: Arc<V>, told: OnUnreadable) -> Self {
-        Self { told, inner }
+        Self {
+            told,
+            damage: Arc::default(),
+            inner,
+        }
     }
 
     fn heard<T>(&self, read: Result<T, Fault>) -> Result<T, Fault> {
-        read.inspect_err(|fault| (self.told)(fault))
+        read.inspect_err(|fault| {
+            self.damage.get_or_init(|| fault.clone());
+            (self.told)(fault);
+        })
     }
 }
 
@@ -62,8 +70,15 @@ impl<S: StateStore + ?Sized> StateStore for Watched<S> {
     }
 
     fn snapshot(&self) -> Arc<dyn View> {
-        let told = Arc::clone(&self.told);
-        Arc::new(Watched::new(self.inner.snapshot(), told))
+        Arc::new(Watched {
+            told: Arc::clone(&self.told),
+            damage: Arc::clone(&self.damage),
+            inner: self.inner.snapshot(),
+        })
+    }
+
+    fn damage(&self) -> Option<Fault> {
+        self.damage.get().cloned()
     }
 
     fn checkpoint(&self) -> Result<Arc<dyn Checkpoint>, Fault> {

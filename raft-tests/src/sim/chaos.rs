@@ -24,6 +24,7 @@ pub async fn drive(world: &World, planned: Vec<Planned>) {
         let counters = world.counters();
         if carry_out(world, event) {
             counters.add("faults", 1);
+            super::ills::intrude(world, &mut world.rng("intruder", counters.get("faults")));
             counters.add(&format!("fault_{}", event.name()), 1);
         } else {
             counters.add("faults_without_target", 1);
@@ -245,7 +246,15 @@ fn replace(world: &World, target: Target) -> bool {
     let Some(node) = resolve(world, target).filter(|node| world.leader() != Some(*node)) else {
         return false;
     };
-    if world.running().len() < 3 || world.inner.changing_members.swap(true, Ordering::SeqCst) {
+    // A cluster is founded by all of its nodes.
+    let has_log = |id: &u64| {
+        world
+            .raft(*id)
+            .is_some_and(|raft| raft.status().last_log.is_some())
+    };
+    if world.running().into_iter().filter(has_log).count() < 3
+        || world.inner.changing_members.swap(true, Ordering::SeqCst)
+    {
         return false;
     }
     world.destroy(node);

@@ -5,30 +5,49 @@
 
 mod newcomers;
 
+pub(super) use newcomers::intrude;
+
+use std::sync::Arc;
 use std::time::Duration;
 
+use clap::ValueEnum;
+use punctual_base::record::{FIRST_LEVEL, LEVEL};
 use punctual_raft::Consensus;
+use punctual_store::log::births::Births;
+use punctual_store::log::remembered::Remembered;
 use rand::RngExt;
 use tokio::time::sleep;
 
 use super::chaos::with_slot;
+use super::options::Options;
+use super::seed::Seed;
 use super::world::World;
 
 /// How long a node may take to find out that it has to stop.
 const NOTICE: Duration = Duration::from_secs(12);
 
 /// See the module.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Ill {
     /// A node's store gets a row that no entry wrote. It must stop.
     Rot,
     /// A node is started from an old copy of its disk. It must stop.
     OldCopy,
-    /// The leader dies while the others' clocks are days ahead, each differently. Time must not follow them.
+    /// The same with copied files, while all who have the newest writes are down. It must wait for them.
+    UnwitnessedCopy,
+    /// A node comes back under its id with an empty disk. It must be refused, and stop.
+    WipedDisk,
+    /// All nodes run an older build, and get the new one in turn. Nothing new may be written before the last one has it.
+    Upgrade,
+    /// The leader dies while the others' clocks are months ahead, each differently. Time must not follow them.
     SkewedElection,
+<<<<<<< HEAD
     /// Leaders are cut off, one after the other. Unless messages get lost, the next is elected when the lease has ended.
     VanishedLeader,
     /// All clocks are set back by two hours, and forward again in the end. Time must keep its speed.
+=======
+    /// All clocks are set back by two hours or 40 seconds, and forward again in the end. Time must keep its speed.
+>>>>>>> 99499a5e (safety: copies wait, founders wait for each other, full disks are outlasted; every seed runs what real nodes run)
     ClocksSetBack,
     /// An empty node asks for the name of a living one, and must be refused. Then that one loses its disk, and another empty one
     /// must get its vote, although a leader crashes on the way.
@@ -41,12 +60,31 @@ pub enum Ill {
     LateReads,
 }
 
+/// Gives an ill to one in five of the runs that have the nodes and the time for it.
+pub(super) fn draw(seed: Seed, options: &mut Options) {
+    if options.nodes >= 3 && options.chaos_ms >= 20_000 && !options.only_fast_returns {
+        let all = Ill::value_variants();
+        let drawn = all.get(seed.stream("ills", 0).random_range(0..all.len() * 5));
+        options.ill = options.ill.or(drawn.copied());
+    }
+    match options.ill {
+        Some(Ill::LateReads) => options.reads_late = true,
+        Some(Ill::Upgrade) => options.raft.reads = FIRST_LEVEL,
+        _ => {}
+    }
+}
+
 pub(super) async fn strike(world: &World, ill: Ill) {
     let mut rng = world.rng("ill", 0);
     let node = rng.random_range(1..=world.options().nodes);
     let workload = &world.inner.workload;
     acknowledge(world, rng.random_range(30..60)).await;
+    if ill != Ill::Upgrade {
+        // By then the nodes have met, and corrections of the clock may be written.
+        level_rises(world).await;
+    }
     world.trace().event("ill", node, &[]);
+    world.counters().add("ills", 1);
     match ill {
         Ill::Rot => {
             with_slot(world, node, |slot| {
@@ -69,20 +107,27 @@ pub(super) async fn strike(world: &World, ill: Ill) {
             world.start(node).await;
         }
         Ill::ClocksSetBack => {
+            let by = if rng.random() { -7_200_000 } else { -40_000 };
             for node in world.running() {
-                with_slot(world, node, |slot| slot.clock.jump(-7_200_000));
+                with_slot(world, node, |slot| slot.clock.jump(by));
             }
             return sleep(Duration::from_secs(25)).await;
         }
+<<<<<<< HEAD
         Ill::VanishedLeader => return cut_leaders_off(world).await,
+=======
+        Ill::UnwitnessedCopy => return restore_unseen(world, node).await,
+        Ill::WipedDisk => wipe(world, node).await,
+        Ill::Upgrade => return upgrade(world).await,
+>>>>>>> 99499a5e (safety: copies wait, founders wait for each other, full disks are outlasted; every seed runs what real nodes run)
         Ill::LostDisk => return newcomers::replace(world, node, &mut rng).await,
         Ill::HostilePeer => return newcomers::harass(world, &mut rng).await,
         Ill::FullDisks => return fill_disks(world).await,
         Ill::LateReads => return change_leaders(world).await,
         Ill::SkewedElection => {
             world.crash(world.leader().unwrap_or(node));
-            for (days, node) in (1..).zip(world.running()) {
-                with_slot(world, node, |slot| slot.clock.jump(days * 86_400_000));
+            for (n, node) in (1..).zip(world.running()) {
+                with_slot(world, node, |slot| slot.clock.jump(n * 100 * 86_400_000));
             }
             return acknowledge(world, 50).await;
         }
@@ -94,6 +139,79 @@ pub(super) async fn strike(world: &World, ill: Ill) {
             .violation(format!("node {node} goes on after {ill:?}"));
         world.destroy(node);
     }
+}
+
+async fn wipe(world: &World, node: u64) {
+    world.destroy(node);
+    with_slot(world, node, |slot| {
+        slot.gone = false;
+        slot.births = Arc::new(Births::in_memory(!node));
+        slot.must_stop = Some("refused as Replaced");
+    });
+    world.start(node).await;
+}
+
+async fn restore_unseen(world: &World, node: u64) {
+    let others: Vec<u64> = world
+        .running()
+        .into_iter()
+        .filter(|id| *id != node)
+        .collect();
+    let (behind, witnesses) = others.split_at(others.len() / 2);
+    let log = world.inner.nodes.lock()[&node].disk.log.copied();
+    world.inner.workload.back_up(node);
+    for id in behind {
+        world.crash(*id);
+    }
+    acknowledge(world, 30).await;
+    for id in world.running() {
+        world.crash(id);
+    }
+    world.inner.workload.restore(node);
+    with_slot(world, node, |slot| {
+        slot.disk.log = log;
+        slot.remembered = Remembered::of_a_copy();
+    });
+    for id in behind.iter().chain([&node]) {
+        world.start(*id).await;
+    }
+    sleep(NOTICE).await;
+    for id in witnesses {
+        world.start(*id).await;
+    }
+}
+
+async fn upgrade(world: &World) {
+    for node in world.running() {
+        world.crash(node);
+        acknowledge(world, 10).await;
+        with_slot(world, node, |slot| slot.reads = LEVEL);
+        world.start(node).await;
+        acknowledge(world, 20).await;
+        if let Some(raft) = world.leader().and_then(|id| world.raft(id)) {
+            raft.transfer_leader(Some(node)).await;
+        }
+        acknowledge(world, 20).await;
+    }
+    if !level_rises(world).await {
+        world
+            .observer()
+            .violation("the feature level did not rise".to_owned());
+    }
+}
+
+async fn level_rises(world: &World) -> bool {
+    for _ in 0..200 {
+        if world
+            .running()
+            .iter()
+            .all(|id| world.inner.workload.cluster_id(*id) != 0)
+        {
+            return true;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    false
 }
 
 async fn fill_disks(world: &World) {

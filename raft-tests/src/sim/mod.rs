@@ -14,6 +14,7 @@ pub mod chaos;
 pub mod clock;
 pub mod disk;
 pub mod faults;
+pub mod handshakes;
 pub mod ills;
 pub mod ledger;
 pub mod network;

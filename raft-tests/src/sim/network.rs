@@ -20,6 +20,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::handshakes::Door;
 use super::runtime::{Scope, spawn_in};
 use super::trace::Trace;
 
@@ -50,7 +51,7 @@ struct Inner {
     ends: Ends,
     usual: LinkQuality,
     links: BTreeMap<(u64, u64), LinkQuality>,
-    handlers: BTreeMap<u64, (Scope, Arc<dyn PeerHandler>)>,
+    handlers: BTreeMap<u64, (Arc<Door>, Arc<dyn PeerHandler>)>,
     last_arrival: BTreeMap<(u64, u64, Lane), Instant>,
     sent: u64,
     lost: u64,
@@ -115,11 +116,11 @@ impl SimNetwork {
     }
 
     /// Node `node` listens.
-    pub fn listen(&self, scope: Scope, handler: Arc<dyn PeerHandler>) {
+    pub fn listen(&self, door: Arc<Door>, handler: Arc<dyn PeerHandler>) {
         self.inner
             .lock()
             .handlers
-            .insert(scope.node, (scope, handler));
+            .insert(door.scope.node, (door, handler));
     }
 
     /// Node `node` is gone.
@@ -142,10 +143,10 @@ impl SimNetwork {
 
     /// The sending side of a node's life.
     #[must_use]
-    pub fn transport(&self, scope: Scope) -> Arc<dyn PeerTransport> {
+    pub fn transport(&self, door: Arc<Door>) -> Arc<dyn PeerTransport> {
         Arc::new(Endpoint {
             network: self.clone(),
-            scope,
+            door,
         })
     }
 
@@ -175,7 +176,7 @@ impl SimNetwork {
     }
 
     fn life(&self, node: u64) -> Option<Scope> {
-        self.handler(node).map(|(scope, _)| scope)
+        self.handler(node).map(|(door, _)| door.scope)
     }
 
     /// Resolves when node `from` is told that the present life of node `to` has ended.
@@ -211,14 +212,14 @@ impl SimNetwork {
         }
     }
 
-    pub(super) fn handler(&self, node: u64) -> Option<(Scope, Arc<dyn PeerHandler>)> {
+    pub(super) fn handler(&self, node: u64) -> Option<(Arc<Door>, Arc<dyn PeerHandler>)> {
         self.inner.lock().handlers.get(&node).cloned()
     }
 }
 
 struct Endpoint {
     network: SimNetwork,
-    scope: Scope,
+    door: Arc<Door>,
 }
 
 /// What became of a request at the other end.
@@ -230,12 +231,13 @@ enum Outcome {
 /// Carries one request there and its answer back; silence if either is lost.
 async fn carry(
     network: SimNetwork,
-    from: u64,
-    to: u64,
+    caller: Arc<Door>,
+    (to, meant): (u64, u64),
     lane: Lane,
     request: Bytes,
     mut reply: oneshot::Sender<Outcome>,
 ) {
+    let from = caller.scope.node;
     let Some(at) = network.arrival(from, to, lane) else {
         return reply.closed().await;
     };
@@ -243,8 +245,9 @@ async fn carry(
     if network.is_cut(from, to) {
         return reply.closed().await;
     }
-    let Some((scope, handler)) = network.handler(to) else {
-        // A dead process on a living machine refuses the connection.
+    let host = network.handler(to);
+    let Some((host, handler)) = host.filter(|(host, _)| caller.reaches(host, meant)) else {
+        // The handshake fails, or a dead process on a living machine refuses the connection.
         if network.arrival(to, from, lane).is_some() {
             let _caller_gone = reply.send(Outcome::Refused);
         }
@@ -255,7 +258,7 @@ async fn carry(
         .trace
         .event("deliver", to, &[from, lane as u64, size]);
     let (done_tx, done) = oneshot::channel();
-    let work = spawn_in(scope, async move {
+    let work = spawn_in(host.scope, async move {
         let answer = handler.handle(from, lane, request).await;
         let _carrier_gone = done_tx.send(answer);
     });
@@ -293,7 +296,7 @@ impl PeerTransport for Endpoint {
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
-        let (network, from) = (self.network.clone(), self.scope.node);
+        let (network, caller, meant) = (self.network.clone(), Arc::clone(&self.door), to);
         let to = match to {
             ANYBODY => address
                 .peer
@@ -307,7 +310,7 @@ impl PeerTransport for Endpoint {
             // The message is on the wire once sent: it travels in the harness's scope, whatever becomes of its sender.
             drop(spawn_in(
                 Scope::HARNESS,
-                carry(network, from, to, lane, request, tx),
+                carry(network, caller, (to, meant), lane, request, tx),
             ));
             match tokio::time::timeout(deadline, rx).await {
                 Ok(Ok(Outcome::Answer(answer))) => Ok(answer),
@@ -319,7 +322,7 @@ impl PeerTransport for Endpoint {
     }
 
     fn ended(&self, to: u64, _address: &NodeAddress) -> BoxFuture<'static, ()> {
-        let (network, from) = (self.network.clone(), self.scope.node);
+        let (network, from) = (self.network.clone(), self.door.scope.node);
         let ends = network.inner.lock().ends;
         Box::pin(async move {
             match ends {

@@ -37,6 +37,8 @@ pub struct Options {
     pub only_fast_returns: bool,
     /// Takes the place of the drawn faults.
     pub ill: Option<Ill>,
+    /// Some background reads deliver long after they have read.
+    pub reads_late: bool,
     /// Keep the trace as text.
     pub verbose: bool,
 }
@@ -93,7 +95,6 @@ impl Options {
             append_entries_max: if rng.random() { 64 } else { 4 },
             barrier_ms: 2_000,
             leader_restore: over.leader_restore,
-            snapshot_piece_retries: if over.ill.is_some() { 2 } else { 0 },
             ..RaftSettings::default()
         };
         let loss = if rng.random() {
@@ -125,6 +126,7 @@ impl Options {
             acknowledge_early: over.acknowledge_early,
             only_fast_returns: over.only_fast_returns,
             ill: over.ill,
+            reads_late: seed.stream("reads", 0).random_ratio(1, 8),
             verbose: over.verbose,
         }
     }

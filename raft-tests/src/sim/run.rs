@@ -57,9 +57,12 @@ fn note_panics() {
 pub fn run_seed(seed: Seed, overrides: &Overrides, make: MakeWorkload<'_>) -> SeedReport {
     note_panics();
     PANICS.with(|panics| panics.borrow_mut().clear());
-    let options = Options::draw(seed, overrides);
+    let mut options = Options::draw(seed, overrides);
     let mut runtime = SimRuntime::new(1);
     let workload = make(seed, &options);
+    if workload.bears_ills() {
+        super::ills::draw(seed, &mut options);
+    }
     let (world, ended) = runtime.block_on(async {
         let trace = Trace::new(options.verbose);
         enter(seed, trace.clone());

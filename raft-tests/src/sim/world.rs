@@ -2,8 +2,7 @@
 //!
 //! Purpose: hold everything that outlives a node's life, and give workloads a small interface.
 //! Callers: [`super::run`], workloads.
-//! Invariants: a node's disk and clock survive its crashes; its tasks, handles and unsynced writes do not. A node that
-//! was wiped never returns under its id.
+//! Invariants: a node's disk and clock survive its crashes; its tasks, handles and unsynced writes do not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,14 +15,18 @@ use parking_lot::Mutex;
 use punctual_base::fault::Fault;
 use punctual_base::rt::Runtime;
 use punctual_base::time::{Clock, Timestamp};
-use punctual_raft::{Consensus, Forward, ForwardHandler, NodeAddress, NodeParts, RaftNode, Role};
+use punctual_raft::{
+    Consensus, Forward, ForwardHandler, NodeAddress, NodeParts, RaftNode, RaftSettings, Role,
+};
 use punctual_state::machine::Machine;
+use punctual_store::log::births::Births;
 use punctual_store::log::mem::MemLog;
 use punctual_store::log::remembered::Remembered;
 use rand::rngs::SmallRng;
 
 use super::clock::SimClock;
 use super::disk::SimDisk;
+use super::handshakes::Door;
 use super::ledger::Counters;
 use super::network::SimNetwork;
 use super::observe::{Observed, Observer};
@@ -49,7 +52,17 @@ pub trait Workload: Send + Sync + 'static {
     /// The node's store is gone for ever.
     fn wipe(&self, node: u64);
 
-    /// Changes the node's store behind its back. A workload without this and the next two fails under an [ill](super::ills).
+    /// Whether it has the next four methods, which [ills](super::ills) need.
+    fn bears_ills(&self) -> bool {
+        false
+    }
+
+    /// The number that the cluster drew when it raised its feature level, as a running node knows it; 0: none yet.
+    fn cluster_id(&self, _node: u64) -> u64 {
+        0
+    }
+
+    /// Changes the node's store behind its back.
     fn rot(&self, _node: u64) {}
 
     /// Keeps a copy of what is durable in the node's store.
@@ -103,6 +116,11 @@ pub(super) struct Slot {
     pub(super) disk: SimDisk,
     pub(super) clock: SimClock,
     life: u64,
+    pub(super) births: Arc<Births>,
+    /// What its next life finds.
+    pub(super) remembered: Remembered,
+    /// The feature level of its build.
+    pub(super) reads: u16,
     /// An injected disk error excuses the next stop.
     pub(super) may_stop: bool,
     /// It is ill: when it stops with these words, it is destroyed.
@@ -230,12 +248,11 @@ impl World {
         SimClock::new(self.inner.start).truth()
     }
 
-    /// The wall clocks of the nodes that run now.
+    /// The lowest feature level that a node reads.
     #[must_use]
-    pub fn walls(&self) -> Vec<Timestamp> {
+    pub fn oldest_build(&self) -> u16 {
         let nodes = self.inner.nodes.lock();
-        let running = nodes.values().filter(|slot| slot.running.is_some());
-        running.map(|slot| slot.clock.wall()).collect()
+        nodes.values().map(|slot| slot.reads).min().unwrap_or(0)
     }
 
     /// Ids of the nodes that run now.
@@ -300,6 +317,9 @@ impl World {
             disk: SimDisk::new(stream, self.inner.options.sync_us),
             clock: SimClock::new(self.inner.start),
             life: 0,
+            births: Arc::new(Births::in_memory(id)),
+            remembered: Remembered::default(),
+            reads: self.options().raft.reads,
             may_stop: false,
             must_stop: None,
             gone: false,
@@ -322,6 +342,16 @@ impl World {
         Some((scope, slot.disk.clone(), slot.clock.clone()))
     }
 
+    fn outfit(&self, id: u64) -> (RaftSettings, Remembered) {
+        let mut nodes = self.inner.nodes.lock();
+        let slot = nodes.get_mut(&id).expect("its life was opened");
+        let settings = RaftSettings {
+            reads: slot.reads,
+            ..self.options().raft.clone()
+        };
+        (settings, std::mem::take(&mut slot.remembered))
+    }
+
     /// Starts a node that does not run. Does nothing if it runs or is gone.
     pub async fn start(&self, id: u64) {
         let Some((scope, disk, clock)) = self.open_life(id) else {
@@ -330,11 +360,10 @@ impl World {
         begin_life(scope);
         self.inner.trace.event("start", id, &[scope.life]);
         let clock: Arc<dyn Clock> = Arc::new(clock);
-        let reads_late = self.options().ill == Some(super::ills::Ill::LateReads);
         let rt: Arc<dyn Runtime> = Arc::new(NodeRt {
             scope,
             clock,
-            reads_late,
+            reads_late: self.options().reads_late,
         });
         let context = NodeContext {
             scope,
@@ -358,21 +387,23 @@ impl World {
             scope,
         ));
         let forwards = self.inner.workload.forwards(&context);
+        let door = Door::new(&context, Arc::clone(&opened));
+        let (settings, remembered) = self.outfit(id);
         let parts = NodeParts {
             id,
             cluster: "sim".into(),
-            settings: self.inner.options.raft.clone(),
+            settings,
             log: Arc::new(log),
-            remembered: Remembered::default(),
+            remembered,
             machine: observed,
-            transport: self.inner.network.transport(scope),
+            transport: self.inner.network.transport(Arc::clone(&door)),
             forwards: forwards.unwrap_or_else(|| Arc::new(NoForwards)),
             rt,
             on_stop: self.stop_hook(scope),
         };
         match scoped(scope, RaftNode::<SimRuntime>::start(parts)).await {
             Ok((raft, handler)) => {
-                self.inner.network.listen(scope, handler);
+                self.inner.network.listen(door, handler);
                 self.adopt(context, raft, opened);
             }
             Err(fault) => {
@@ -394,8 +425,7 @@ impl World {
         if self.inner.founders.contains_key(&scope.node) {
             let members = self.inner.founders.clone();
             drop(spawn_in(scope, async move {
-                // A stop is reported through the hook.
-                let _stopped = raft.found(members).await;
+                raft.found_with(members).await;
             }));
         }
         if let Some(task) = self.inner.workload.node_task(context) {
@@ -404,7 +434,7 @@ impl World {
     }
 
     /// What happens when Raft stops by itself: excused after a disk error, else a violation; the node is restarted.
-    fn stop_hook(&self, scope: Scope) -> punctual_raft::StopHook {
+    pub(super) fn stop_hook(&self, scope: Scope) -> punctual_raft::StopHook {
         let world = self.clone();
         Arc::new(move |why: &Fault| {
             if !is_living(scope) {

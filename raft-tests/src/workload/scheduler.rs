@@ -8,9 +8,10 @@
 //! 3. A completion is accepted under one token only; a stale one is refused.
 //! 4. An acknowledged submission exists in the end and is final once the workers had time.
 //! 5. Every node's whole state is sound (`store verify`) and equal to the others'; so are its digests on the way.
-//! 6. Under an ill, replicated time, by which everything fires and is removed, neither leaps ahead of the true time nor falls behind.
+//! 6. Nothing comes early or late by the true time, and nothing is written that a node cannot read (`truth`).
 
 mod clients;
+mod truth;
 mod witness;
 
 use std::collections::BTreeMap;
@@ -107,6 +108,15 @@ impl Workload for SchedulerWorkload {
         self.shared.stores.lock().remove(&node);
     }
 
+    fn bears_ills(&self) -> bool {
+        true
+    }
+
+    fn cluster_id(&self, node: u64) -> u64 {
+        self.member(node)
+            .map_or(0, |member| member.replica.resident().cluster.id)
+    }
+
     fn rot(&self, node: u64) {
         self.shared.rotten.store(node, Ordering::Relaxed);
     }
@@ -132,8 +142,7 @@ impl Workload for SchedulerWorkload {
             let (Some(raft), Some(replica)) = (node.raft(), replica) else {
                 return std::future::pending().await;
             };
-            let mut settings = LeaderSettings::new(node.scope.node);
-            settings.clock.corrects = node.world.options().ill.is_some();
+            let settings = LeaderSettings::new(node.scope.node);
             let consensus: Arc<dyn Consensus> = Arc::new(raft);
             let peers =
                 MeasuredClocks::new(Arc::clone(&consensus), node.rt.clock(), settings.clock.skew);
@@ -143,6 +152,7 @@ impl Workload for SchedulerWorkload {
                 runtime: Arc::clone(&node.rt),
                 peers: Arc::new(peers),
                 kept_clock: Arc::new(NothingKept),
+                on_unfit: Box::new(|| {}),
                 settings,
             });
             if let Some(member) = shared.members.lock().get_mut(&node.scope.node) {
@@ -363,7 +373,7 @@ impl Machine for Witnessed {
             let answer = answer.pop().flatten();
             if let Some(before) = before {
                 let witness = &self.shared.witness;
-                witness.time(&self.replica, &self.world);
+                truth::check(&self.world, &self.replica, &before.batch, answer.as_ref());
                 witness.after(
                     &self.replica,
                     &before,

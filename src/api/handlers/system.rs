@@ -102,7 +102,11 @@ async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
 
 async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     let status = api.consensus.status();
+    let is_left_out = api.consensus.is_left_out();
     let leader = match status.leader {
+        Some(id) if is_left_out => {
+            format!("node {id} is not heard any more, or this node is no member")
+        }
         Some(id) => format!("node {id} leads term {}", status.term),
         None => format!("no leader is known in term {}", status.term),
     };
@@ -113,9 +117,13 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
             status.recovered,
             "what was served before the last stop is applied",
         ),
-        check("leader", status.leader.is_some(), leader),
+        check("leader", status.leader.is_some() && !is_left_out, leader),
         check("accepting", !api.is_stopping(), "the node is not stopping"),
     ];
+    if api.replica.store().damage().is_some() {
+        let detail = "part of the state cannot be read; the log names the file. Check the disk, and restore a backup";
+        checks.push(check("state", false, detail));
+    }
     if api.config.login == Login::Required {
         let detail =
             "there is an admin token; a new cluster has one as soon as its nodes know each other";

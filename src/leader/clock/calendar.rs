@@ -11,7 +11,7 @@ use punctual_base::time::{Millis, Timestamp};
 const FIRST_SETTING: Millis = Millis::minutes(10);
 /// By how much: more than any time zone that a hardware clock may be in.
 const FIRST_SETTING_MAX: Millis = Millis::days(1);
-/// Whatever the bounds are: a follower knows the log's time only to a second or two.
+/// Whatever the bounds are: a follower knows the log's time only to a second or two, and a correction plans every schedule anew.
 const CORRECTION_MIN: Millis = Millis::secs(5);
 
 #[derive(Debug, Default)]
@@ -42,9 +42,13 @@ impl StampClock {
         }
     }
 
+    fn correction_min(&self) -> Millis {
+        CORRECTION_MIN.max(Millis(self.bounds.skew.0.saturating_mul(2)))
+    }
+
     /// A new entry and the wall clock, each as its time at monotonic zero.
     pub(super) fn note_entry(&mut self, entry: Timestamp, wall: Timestamp) {
-        let (steady, leap) = (self.calendar.steady, self.bounds.leap);
+        let (steady, leap) = (self.calendar.steady, self.correction_min());
         self.calendar.steady = match is_near(entry, wall, leap) {
             true => Some(wall),
             false => steady.filter(|steady| entry <= steady.plus(leap)),
@@ -53,8 +57,7 @@ impl StampClock {
 
     pub(super) fn is_first_setting(&self, zero: Timestamp, now: Millis) -> bool {
         let back = self.zero.map_or(Millis::ZERO, |known| known.since(zero));
-        self.bounds.corrects
-            && (self.bounds.leap..=FIRST_SETTING_MAX).contains(&back)
+        (self.bounds.leap..=FIRST_SETTING_MAX).contains(&back)
             && self
                 .calendar
                 .assumed
@@ -70,14 +73,17 @@ impl StampClock {
         let now = self.clock.monotonic();
         let steady = self.calendar.steady.replace(zero);
         let going = steady.unwrap_or(zero).max(replicated.minus(now));
-        let apart = Millis(self.bounds.skew.0.saturating_mul(2));
-        let is_leap = !is_near(going, zero, self.bounds.leap.max(apart).max(CORRECTION_MIN));
-        if !(is_leap && is_read && self.bounds.corrects && has_begun(replicated)) {
+        let least = self.correction_min();
+        let is_leap = !is_near(going, zero, self.bounds.leap.max(least));
+        if !((is_leap || going.since(zero) > least) && is_read && has_begun(replicated)) {
             return None;
         }
         self.calendar.offset += going.millis() - zero.millis();
         self.calendar.steady = Some(going);
-        self.trust(going, now);
+        // A smaller one needed nobody's word, so steps back and forth must not add up.
+        if is_leap {
+            self.trust(going, now);
+        }
         self.rate = Rate::Wall {
             zero: going,
             behind: None,

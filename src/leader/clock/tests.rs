@@ -31,7 +31,6 @@ const HOUR: i64 = 3_600_000;
 const BOUNDS: ClockBounds = ClockBounds {
     skew: Millis(500),
     leap: Millis(60_000),
-    corrects: true,
 };
 
 fn at(ms: i64) -> Timestamp {
@@ -361,5 +360,25 @@ fn a_node_alone_follows_a_set_back_by_itself_only_soon_after_it_assumed_the_time
         bench.pass(after, by * HOUR);
         assert_eq!(bench.stamps.take_office(at(0)), Standing::Leads);
         assert_eq!(bench.state().0, follows, "{by} h after {after} ms");
+    }
+}
+
+#[test]
+fn a_small_set_back_slows_nothing_and_buys_no_step_forward() {
+    let mut bench = Bench::leading(Alone);
+    assert_eq!(bench.stamps.correct(at(0), true), None);
+    // The step of the wall clock, the new offset, whether it is believed, and the stamp a second later.
+    for (by, offset, accepted, stamp) in [
+        (-40_000, Some(40_000), true, 1_000),
+        (40_000, None, true, 42_000),
+        (-40_000, Some(80_000), true, 43_000),
+        (40_000, None, false, 44_000),
+    ] {
+        let replicated = at(bench.stamp());
+        bench.pass(0, by);
+        bench.stamps.leave_office();
+        assert_eq!(bench.stamps.take_office(replicated), Standing::Leads);
+        assert_eq!(bench.stamps.correct(replicated, true), offset);
+        assert_eq!((bench.state().0, bench.later(1_000, 0)), (accepted, stamp));
     }
 }

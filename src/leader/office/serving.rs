@@ -48,6 +48,10 @@ enum Tried {
 impl Office {
     /// A claim arrives.
     pub(super) fn claim(&mut self, new: NewClaim) {
+        if self.ended.is_some() {
+            // The leases that a replay would find here may have ended long ago.
+            return drop(new.reply.send(Err(self.shared.not_leader())));
+        }
         let id = new.id;
         let worker = new.claim.worker.clone();
         if let Some(request) = &new.claim.request_id

@@ -31,9 +31,7 @@ const CONFIRMING: Duration = Duration::from_millis(2);
 
 /// Proposes `TakeOffice` until it is applied or the term is over.
 pub(super) async fn take_office(shared: &Arc<Shared>, term: u64) -> Result<(), Ended> {
-    if shared.settings.clock.corrects {
-        apply_log(shared, term).await?;
-    }
+    apply_log(shared, term).await?;
     let correction = judge_clock(shared, term).await?;
     let mut frames = vec![
         office_command(shared.settings.node)

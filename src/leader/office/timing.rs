@@ -38,7 +38,6 @@ impl Office {
         }
         self.last_beat = monotonic;
         self.now = self.shared.clock.lock().stamp();
-        self.watch();
         self.renew_office();
         self.raise_level();
         for entry in self.due.advance(self.now) {
@@ -54,8 +53,8 @@ impl Office {
         self.show_gauges();
     }
 
-    /// Whether this node may go on leading, four times a second.
-    fn watch(&mut self) {
+    /// Whether this node may go on leading, four times a second. Before the mail: the process may have stood still.
+    pub(super) fn watch(&mut self) {
         let now = Instant::now();
         if now < self.next_look {
             return;

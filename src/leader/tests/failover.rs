@@ -174,6 +174,23 @@ async fn a_leader_without_a_majority_tells_its_callers_within_three_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_stood_still_replays_no_lease() {
+    let cluster = Cluster::new(42, 3);
+    cluster.elect(0);
+    let old = cluster.leader().await;
+    submit(&old, "work", START, 1).await;
+    let mut claim = a_claim(&worker("w"), "work", 1, Millis::secs(1));
+    claim.request_id = Some("once".to_owned());
+    let first = old.claim(claim.clone()).await.expect("an answer");
+    assert_eq!(first.leases.len(), 1);
+    cluster.elect_unseen(1);
+    let mut again = std::pin::pin!(old.claim(claim));
+    assert!(futures::poll!(again.as_mut()).is_pending());
+    tokio::time::advance(Duration::from_secs(10)).await;
+    assert!(matches!(again.await, Err(Unavailable::NotLeader { .. })));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_whose_first_proposals_are_refused_asks_again_at_once() {
     let cluster = Cluster::new(43, 3);
     cluster.elect(0);

@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::super::NodeAddress;
 use super::super::transport::{Lane, PeerError, PeerTransport};
 use super::frame::{Frame, IDLE, Kind, WRITES_MAX, body_max, write_all};
-use super::handshake::{self, Welcome};
 use super::presence::Presence;
 use super::stream::{Reading, Stream, plain, tls_failed};
 use punctual_base::rt::{AbortOnDrop, Runtime};
@@ -249,20 +248,8 @@ impl Shared {
             let secured = tls.call(address, stream).await;
             stream = secured.map_err(|error| tls_failed(&error))?;
         }
-        let nonce = [self.rt.random_u64(), self.rt.random_u64()];
-        let hello = own.hello(to, lane, nonce);
-        let answer = handshake::call(&mut stream, &hello, &own.secrets).await?;
-        own.heed(to, answer.welcome);
-        if answer.welcome != Welcome::Ok {
-            return Err(answer.welcome.to_caller().to_owned());
-        }
-        if hello.cluster_id != 0 && ![0, hello.cluster_id].contains(&answer.cluster_id) {
-            return Err(Welcome::Cluster.to_caller().to_owned());
-        }
-        match own.meet(self.rt.as_ref(), to, answer.birth).await {
-            true => Ok(stream),
-            false => Err(Welcome::Replaced.to_caller().to_owned()),
-        }
+        own.call(&mut stream, (to, lane), self.rt.as_ref()).await?;
+        Ok(stream)
     }
 }
 

@@ -18,10 +18,9 @@ use tokio::time::{sleep, timeout};
 
 use super::super::transport::{Lane, PeerHandler};
 use super::frame::{FRAME, Frame, Head, IDLE, Kind, WRITES_MAX, body_max, write_all};
-use super::handshake::{Call, Hello, Welcome, say};
+use super::handshake::Hello;
 use super::presence::Presence;
 use super::stream::{Stream, plain, tls_failed};
-use punctual_base::canary::planted;
 use punctual_base::rt::{AbortOnDrop, Runtime, TaskHandle};
 
 /// Most connections at once: four lanes from each of a few nodes, with room for reconnects.
@@ -116,7 +115,7 @@ async fn serve(stream: TcpStream, listener: &Listener, _permit: OwnedSemaphorePe
     let parts = &listener.parts;
     let shaking = async {
         let mut stream = secured(stream, &parts.presence).await?;
-        let hello = let_in(&mut stream, parts).await?;
+        let hello = parts.presence.hear(&mut stream, parts.rt.as_ref()).await?;
         Some((stream, hello))
     };
     let Ok(Some((stream, hello))) = timeout(HANDSHAKE, shaking).await else {
@@ -147,35 +146,6 @@ async fn secured(socket: TcpStream, own: &Presence) -> Option<Stream> {
         tracing::warn!(%from, "refused a peer connection: {}", tls_failed(error));
     }
     secured.ok()
-}
-
-/// The handshake. What comes of a refusal is the caller's affair: whatever it says, this node goes on.
-async fn let_in(stream: &mut Stream, parts: &ListenParts) -> Option<Hello> {
-    let own = &parts.presence;
-    let call = match Call::receive(stream).await {
-        Ok(call) => call,
-        Err(why) => {
-            let why = why?;
-            tracing::warn!("refused a peer connection: {}", why.to_listener());
-            let _caller_gone = say(stream, &[why as u8]).await;
-            return None;
-        }
-    };
-    let hello = &call.hello;
-    let nonce = [parts.rt.random_u64(), parts.rt.random_u64()];
-    let answer = own.answer(&call, nonce);
-    let proven = call.answer(stream, &answer, &own.secrets).await;
-    let why = match (proven || planted("secret_not_checked"), answer.welcome) {
-        (true, Welcome::Ok) => return Some(call.hello),
-        (true, refused) => refused.to_listener(),
-        // A caller with another secret hangs up, as does one that has waited too long.
-        (false, _) => {
-            "the network is slow, or it has another peer_secret than this node, or only one of the two has any"
-        }
-    };
-    let (from, cluster) = (hello.from, &hello.cluster);
-    tracing::warn!(from, cluster, "refused a peer connection: {why}");
-    None
 }
 
 /// Permits that one request holds until it is answered.

@@ -32,6 +32,7 @@ mod connect;
 mod frame;
 mod handshake;
 mod listen;
+mod meeting;
 mod presence;
 mod secret;
 mod stream;

@@ -42,10 +42,10 @@ pub enum Refusal {
 /// Called when the other members refuse this one for good; the number is that of one of them. Production ends the process.
 pub type OnRefused = Arc<dyn Fn(Refusal, u64) + Send + Sync>;
 
-/// How often members that were not met are greeted.
-const GREET_EVERY: Duration = Duration::from_secs(2);
+/// How often members that were not met are greeted, and all by a node that is left out: it may have been removed.
+const GREET_EVERY: Duration = Duration::from_secs(1);
 /// Everybody is greeted in every so manieth round: who was removed, or came back without its data, learns it then.
-const EVERYBODY: u32 = 5;
+const EVERYBODY: u32 = 10;
 /// How long one of them may take.
 const GREET: Duration = Duration::from_secs(1);
 
@@ -307,7 +307,7 @@ impl Presence {
                 let mut members = consensus.status().members;
                 members.voters.append(&mut members.learners);
                 let unmet = |node: &u64, _: &mut _| own.births.of(*node).is_none();
-                if round % EVERYBODY != 0 {
+                if round % EVERYBODY != 0 && !consensus.is_left_out() {
                     members.voters.retain(unmet);
                 }
                 introduce(&transport, own.id, &members.voters).await;

@@ -8,7 +8,6 @@ use parking_lot::MutexGuard;
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{ENTRIES, META, PURGED, Shared, VOTE, family, fault, key};
-use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_store::log::record::{Watermark, encode_entry, encode_vote, encode_watermark};
 use punctual_store::log::{LogRecord, LogVote, LogWrite, Position, Synced};
@@ -293,12 +292,11 @@ fn watch_on(shared: &Shared) {
     }
 }
 
-/// Drops the files that a purge has emptied since `dropped`, once its watermark is on disk. A file is gone at once, whatever
-/// else waits for its sync: above that watermark a crash would leave a log without a beginning.
+/// Drops the files that a purge has emptied since `dropped`, once its watermark is on disk.
 pub(super) fn drop_purged(shared: &Shared, dropped: Option<u64>) -> Option<u64> {
-    let upto = match planted("files_dropped_before_sync") {
-        true => shared.state.lock().tail.purged.map(|at| at.index),
-        false => shared.state.lock().purged_on_disk,
+    let upto = {
+        let state = shared.state.lock();
+        punctual_store::log::deletable(state.tail.purged, state.purged_on_disk)
     };
     if upto > dropped {
         drop_files(shared, upto);

@@ -23,10 +23,16 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, Fault> {
 
 /// Makes `bytes` the content of `path`, durable on return. The directory must exist.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Fault> {
+    replace_with(path, |_| bytes.to_vec())
+}
+
+/// [`replace`], for content that says something about the file that holds it.
+pub(super) fn replace_with(path: &Path, bytes: impl FnOnce(&File) -> Vec<u8>) -> Result<(), Fault> {
     let step = |what: &str| format!("{what} {}", path.display());
     let temporary = path.with_extension("new");
     let mut file = File::create(&temporary).map_err(|e| Fault::storage(step("create"), e))?;
-    file.write_all(bytes)
+    let bytes = bytes(&file);
+    file.write_all(&bytes)
         .and_then(|()| file.sync_all())
         .map_err(|e| Fault::storage(step("write"), e))?;
     fs::rename(&temporary, path).map_err(|e| Fault::storage(step("rename"), e))?;

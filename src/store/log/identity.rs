@@ -101,6 +101,15 @@ impl Identity {
         Ok(Some(identity))
     }
 
+    /// Lets `directory` be claimed anew, as one that has met nobody. Only for one whose log has never held a vote or an entry.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn give_up(directory: &Path) -> std::io::Result<()> {
+        std::fs::remove_file(directory.join("births"))?;
+        std::fs::remove_file(directory.join("identity"))
+    }
+
     /// Writes this identity into `directory`, or confirms that it is already there.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The log in memory, with what is durable kept apart from what is only written.
 //!
 //! Purpose: tests and simulation. A crash keeps everything synced and a chosen prefix of the rest, cut inside an append
-//! too, as a torn write would.
+//! too, as a torn write would. Entries lie in files, whose deletion needs no sync.
 //! Callers: tests, `raft-tests`, `serve` never.
 //! Invariants: as [`super`]; in addition the durable image is always a prefix of the submitted writes.
 
@@ -12,8 +12,10 @@ use parking_lot::Mutex;
 
 use super::image::Image;
 use super::witness::Witnessed;
-use super::{LogRecord, LogStatus, LogStore, LogWrite, Synced};
+use super::{LogRecord, LogStatus, LogStore, LogWrite, Synced, deletable};
 use punctual_base::fault::Fault;
+
+const ENTRIES_OF_FILE: u64 = 4;
 
 /// Decides when, and whether, a sync succeeds. `done` must be called exactly once, at any time, on any thread.
 pub trait SyncDevice: Send + Sync + 'static {
@@ -78,6 +80,13 @@ impl MemDisk {
     pub fn crash(&self, keep: usize, torn: usize) {
         let mut guard = self.inner.lock();
         let inner = &mut *guard;
+        // At the worst moment: all files that may go have just gone.
+        let first = |image: &Image| image.purged.map_or(0, |at| at.index + 1);
+        let gone = deletable(
+            inner.current.purged,
+            inner.durable.purged.map(|at| at.index),
+        );
+        let first_file = gone.map_or(0, |upto| (upto + 1) / ENTRIES_OF_FILE);
         let pending = std::mem::take(&mut inner.pending);
         for (at, write) in pending.into_iter().enumerate() {
             if at < keep {
@@ -93,7 +102,8 @@ impl MemDisk {
         }
         inner.current = inner.durable.clone();
         inner.syncing = false;
-        inner.failed = None;
+        inner.failed = (first(&inner.durable) / ENTRIES_OF_FILE < first_file)
+            .then(|| Fault::corrupt("log: the file with its first entry is gone"));
         inner.life += 1;
         let callbacks = std::mem::take(&mut inner.waiting);
         drop(guard);

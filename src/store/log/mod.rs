@@ -14,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::witness::Witnessed;
+use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 pub use punctual_model::cluster::Position;
 
@@ -27,6 +28,16 @@ pub mod record;
 pub mod remembered;
 pub mod trusted_time;
 pub mod witness;
+
+/// Up to which index files of the log may be deleted, given the last purge that was `submitted` and the last that was `synced`.
+/// A file is gone at once, whatever else waits for its sync: above the synced mark a crash would leave a log without a beginning.
+#[must_use]
+pub fn deletable(submitted: Option<Position>, synced: Option<u64>) -> Option<u64> {
+    match planted("files_dropped_before_sync") {
+        true => submitted.map(|at| at.index),
+        false => synced,
+    }
+}
 
 /// A node's vote: for whom, and whether that candidate is known to have won.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -8,9 +8,15 @@
 //! 1. What is remembered of a node only grows, and that node once had it on its disk.
 //! 2. It is never the authority: losing it, or the last minute of it, costs only this check.
 //! 3. At most [`NODES_MAX`](super::births::NODES_MAX) nodes are remembered.
+//! 4. The file names its own inode and time of creation, so a copy of it knows that it is one. It is not written again before
+//!    [`Remembered::adopt`]: a restart does not make it the original.
 
 use std::collections::BTreeMap;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
 
@@ -20,25 +26,37 @@ use super::witness::Witnessed;
 use punctual_base::fault::Fault;
 
 const FORMAT: u8 = 0xAA;
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 #[derive(Default)]
 struct Known {
     logs: BTreeMap<u64, Witnessed>,
     /// The file says less.
     is_new: bool,
+    is_copy: bool,
 }
 
 /// What one node remembers of the others.
 #[derive(Default)]
 pub struct Remembered {
-    /// `None` keeps it in memory only.
-    path: Option<PathBuf>,
+    /// `None` keeps it in memory only. Locked while the file is written.
+    path: Mutex<Option<PathBuf>>,
     known: Mutex<Known>,
 }
 
-fn encode(logs: &BTreeMap<u64, Witnessed>) -> Vec<u8> {
+/// What no copy shares with its original. The inode alone would not do: a deleted one is used again at once.
+fn mark(file: io::Result<Metadata>) -> u64 {
+    let Ok(file) = file else { return 0 };
+    let created = file.created().unwrap_or(UNIX_EPOCH);
+    let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+    file.ino().rotate_left(40)
+        ^ created.as_secs().rotate_left(30)
+        ^ u64::from(created.subsec_nanos())
+}
+
+fn encode(mark: u64, logs: &BTreeMap<u64, Witnessed>) -> Vec<u8> {
     durable::seal((FORMAT, VERSION), |w| {
+        w.u64(mark);
         w.count(logs.len());
         for (node, log) in logs {
             w.u64(*node);
@@ -47,15 +65,15 @@ fn encode(logs: &BTreeMap<u64, Witnessed>) -> Vec<u8> {
     })
 }
 
-fn decode(bytes: &[u8]) -> Result<BTreeMap<u64, Witnessed>, Fault> {
+fn decode(bytes: &[u8]) -> Result<(u64, BTreeMap<u64, Witnessed>), Fault> {
     let what = "what is remembered of other nodes";
     let mut r = durable::unseal(bytes, (FORMAT, VERSION), what)?;
-    let mut logs = BTreeMap::new();
+    let (mark, mut logs) = (r.u64()?, BTreeMap::new());
     for _ in 0..r.count(10)? {
         logs.insert(r.u64()?, Witnessed::take(&mut r)?);
     }
     r.end()?;
-    Ok(logs)
+    Ok((mark, logs))
 }
 
 impl Remembered {
@@ -65,15 +83,40 @@ impl Remembered {
     /// [`Fault::Storage`].
     pub fn open(directory: &Path) -> Result<Self, Fault> {
         let path = directory.join("remembered");
-        let logs = durable::read(&path)?.and_then(|bytes| decode(&bytes).ok());
+        let read = durable::read(&path)?.and_then(|bytes| decode(&bytes).ok());
         let known = Known {
-            logs: logs.unwrap_or_default(),
-            is_new: false,
+            is_new: read.is_none(),
+            is_copy: read
+                .as_ref()
+                .is_some_and(|(own, _)| *own != mark(fs::metadata(&path))),
+            logs: read.unwrap_or_default().1,
         };
-        Ok(Self {
-            path: Some(path),
+        let remembered = Self {
+            path: Mutex::new(Some(path)),
             known: Mutex::new(known),
-        })
+        };
+        remembered.write()?;
+        Ok(remembered)
+    }
+
+    /// That of a copied directory, in memory, for the simulation.
+    #[must_use]
+    pub fn of_a_copy() -> Self {
+        let remembered = Self::default();
+        remembered.known.lock().is_copy = true;
+        remembered
+    }
+
+    /// Whether the data directory was copied file by file. An image of a whole disk does not show.
+    #[must_use]
+    pub fn is_copy(&self) -> bool {
+        self.known.lock().is_copy
+    }
+
+    /// The copy is the node's data directory from now on. The file follows with [`Self::write`].
+    pub fn adopt(&self) {
+        let mut known = self.known.lock();
+        (known.is_copy, known.is_new) = (false, true);
     }
 
     /// The most that is known of the log of `node`.
@@ -102,17 +145,18 @@ impl Remembered {
     /// # Errors
     /// [`Fault::Storage`].
     pub fn write(&self) -> Result<(), Fault> {
-        let Some(path) = &self.path else {
+        let path = self.path.lock();
+        let Some(path) = path.as_ref() else {
             return Ok(());
         };
-        let bytes = {
+        let logs = {
             let mut known = self.known.lock();
-            if !std::mem::take(&mut known.is_new) {
+            if known.is_copy || !std::mem::take(&mut known.is_new) {
                 return Ok(());
             }
-            encode(&known.logs)
+            known.logs.clone()
         };
-        durable::replace(path, &bytes)
+        durable::replace_with(path, |file| encode(mark(file.metadata()), &logs))
     }
 }
 
@@ -145,6 +189,22 @@ mod tests {
         remembered.note(3, log(1, 8));
         let again = Remembered::open(dir.path()).expect("a second start");
         assert_eq!((again.of(2), again.of(3)), (log(4, 100), log(1, 7)));
+    }
+
+    #[test]
+    fn a_copy_knows_that_it_is_one_until_it_is_adopted() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let open = |n: usize| Remembered::open(dirs[n].path()).expect("a start");
+        assert!(!open(0).is_copy());
+        let [from, to] = dirs.each_ref().map(|dir| dir.path().join("remembered"));
+        fs::copy(from, to).expect("a copy");
+        let copy = open(1);
+        copy.note(2, log(3, 100));
+        copy.write().expect("no error");
+        assert!(!open(0).is_copy() && open(1).is_copy());
+        copy.adopt();
+        copy.write().expect("written");
+        assert!(!open(1).is_copy());
     }
 
     #[test]

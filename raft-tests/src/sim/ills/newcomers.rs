@@ -1,14 +1,17 @@
 //! Nodes that the cluster does not know: one that wants the place of a lost disk, and one that wants to do harm.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use punctual_base::record;
 use punctual_raft::{Consensus, Lane, drawn_id};
+use punctual_store::log::births::Births;
 use punctual_store::log::{LogVote, Position};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::{sleep, timeout};
 
+use crate::sim::handshakes::{Door, secret};
 use crate::sim::runtime::{scoped, spawn_in};
 use crate::sim::world::{World, address};
 
@@ -70,38 +73,71 @@ pub(super) async fn replace(world: &World, name: u64, rng: &mut SmallRng) {
         .violation(format!("node {name} was not replaced: {answer:?}"));
 }
 
-/// Terms within reach are not drawn: whoever knows the secret is believed in those.
+/// A node of another cluster, or one with another secret, says that it is a member.
+fn impersonate(world: &World, host: &Door, from: u64, rng: &mut SmallRng) {
+    let mut caller = host.presence.clone();
+    let mut standing = (caller.standing)();
+    if standing.cluster_id != 0 && rng.random() {
+        standing.cluster_id = rng.random();
+    } else {
+        caller.secrets = secret(rng.random());
+    }
+    caller.id = from;
+    caller.births = Arc::new(Births::in_memory(if rng.random() {
+        from
+    } else {
+        rng.random()
+    }));
+    caller.standing = Arc::new(move || standing.clone());
+    (caller.refusals, caller.on_refused) = (Arc::default(), Arc::new(|_, _| {}));
+    if host.shake(&caller, host.scope.node).1 {
+        world
+            .observer()
+            .violation(format!("a stranger was let in as node {from}"));
+    }
+}
+
+/// One handshake and one request with drawn fields. Terms within reach are not drawn: whoever knows the secret is believed in those.
+pub(in crate::sim) fn intrude(world: &World, rng: &mut SmallRng) {
+    let nodes = world.options().nodes;
+    let (from, term) = match rng.random() {
+        true => (99, rng.random_range(1 << 21..1 << 53)),
+        false => (
+            rng.random_range(1..=nodes),
+            u64::MAX >> rng.random_range(0..11),
+        ),
+    };
+    let vote = LogVote {
+        term,
+        leader: from,
+        committed: rng.random(),
+    };
+    let at = Position {
+        term,
+        leader: from,
+        index: rng.random::<u64>() >> rng.random_range(0..64),
+    };
+    // Appends, votes and snapshots all begin with these two fields.
+    let variant: u32 = [0, 1, 4][rng.random_range(0..3)];
+    let mut request = Vec::new();
+    record::encode(&(variant, 2_u8, vote, Some(at)), &mut request).expect("plain numbers");
+    request.truncate(rng.random_range(0..request.len() * 4));
+    if let Some((host, handler)) = world.inner.network.handler(rng.random_range(1..=nodes)) {
+        impersonate(world, &host, from, rng);
+        // A node that knows no members yet follows whoever has the secret.
+        if (host.presence.standing)().members_at.is_none() {
+            return;
+        }
+        drop(spawn_in(
+            host.scope,
+            handler.handle(from, Lane::Control, request.into()),
+        ));
+    }
+}
+
 pub(super) async fn harass(world: &World, rng: &mut SmallRng) {
     for _ in 0..300 {
-        let nodes = world.options().nodes;
-        let (from, term) = match rng.random() {
-            true => (99, rng.random_range(1 << 21..1 << 53)),
-            false => (
-                rng.random_range(1..=nodes),
-                u64::MAX >> rng.random_range(0..11),
-            ),
-        };
-        let vote = LogVote {
-            term,
-            leader: from,
-            committed: rng.random(),
-        };
-        let at = Position {
-            term,
-            leader: from,
-            index: rng.random::<u64>() >> rng.random_range(0..64),
-        };
-        // Appends, votes and snapshots all begin with these two fields.
-        let variant: u32 = [0, 1, 4][rng.random_range(0..3)];
-        let mut request = Vec::new();
-        record::encode(&(variant, 2_u8, vote, Some(at)), &mut request).expect("plain numbers");
-        request.truncate(rng.random_range(0..request.len() * 4));
-        if let Some((scope, handler)) = world.inner.network.handler(rng.random_range(1..=nodes)) {
-            drop(spawn_in(
-                scope,
-                handler.handle(from, Lane::Control, request.into()),
-            ));
-        }
+        intrude(world, rng);
         sleep(Duration::from_millis(20)).await;
     }
     let rafts = world.running().into_iter().filter_map(|id| world.raft(id));

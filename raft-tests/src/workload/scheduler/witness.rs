@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_base::time::{Millis, Timestamp};
-use punctual_leader::clock::has_begun;
+use punctual_base::time::Timestamp;
 use punctual_model::command::codec;
 use punctual_model::command::leases::{LeaseCommand, ReportAction};
 use punctual_model::command::outcome::{GrantResult, Outcome, ReportResult};
@@ -21,20 +20,13 @@ use punctual_model::lease::Lease;
 use punctual_state::replica::{BatchAnswer, Replica};
 use punctual_store::log::{LogBody, LogRecord};
 
-use crate::sim::World;
-use crate::sim::ills::Ill;
 use crate::sim::ledger::Counters;
 
 type Occurrence = (TenantNo, ScheduleId, u64, Timestamp);
 
-/// `max_clock_leap`, and what clocks drift in a run.
-const LEAP_MAX: Millis = Millis::secs(70);
-
 #[derive(Default)]
 struct Seen {
     last_index: u64,
-    /// The most that replicated time was ahead of the true time; `None` before it began.
-    ahead: Option<Millis>,
     created: BTreeSet<Occurrence>,
     tokens: BTreeMap<ExecutionId, u64>,
     completed: BTreeMap<ExecutionId, u64>,
@@ -48,7 +40,7 @@ pub(super) struct Witness(Mutex<Seen>);
 /// What an entry found.
 pub(super) struct Before {
     index: u64,
-    batch: Batch,
+    pub(super) batch: Batch,
     /// Live leases on the executions that the entry names.
     leases: BTreeMap<ExecutionId, Lease>,
     took_office_at: Timestamp,
@@ -106,34 +98,6 @@ impl Witness {
             seen.command(&mut live, &envelope.command, outcome, counters);
         }
         seen.expiries(replica, before, answer.now);
-    }
-
-    /// Call after an entry was applied. The first stamp is free: there was nothing to judge it by.
-    pub(super) fn time(&self, replica: &Replica, world: &World) {
-        let now = replica.resident().applied.now;
-        // Among the drawn faults a majority of clocks may be wrong alike, which is believed.
-        if !has_begun(now) || world.options().ill.is_none() {
-            return;
-        }
-        let (mut seen, ahead) = (self.0.lock(), now.since(world.truth()));
-        if seen
-            .ahead
-            .is_some_and(|before| ahead.0 > before.0 + LEAP_MAX.0)
-        {
-            world.observer().violation(format!(
-                "time leapt to {} ms ahead of the true time",
-                ahead.0
-            ));
-        }
-        // An entry waits for a leader now and then; time at half speed would soon be further behind.
-        if world.options().ill == Some(Ill::ClocksSetBack)
-            && world.truth().since(now) > Millis::secs(10)
-        {
-            world
-                .observer()
-                .violation(format!("time fell behind: {now} at {}", world.truth()));
-        }
-        seen.ahead = seen.ahead.max(Some(ahead));
     }
 
     /// Every rule that was broken.

@@ -1,0 +1,79 @@
+//! The real handshake, once between any two lives of nodes.
+//!
+//! Callers: [`super::world`] makes a door for each life; [`super::network`] knocks before it delivers.
+//! Invariant: a handshake takes no time and lets no other task run, so messages keep their order.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+use punctual_base::fault::Fault;
+use punctual_base::rt::Runtime;
+use punctual_raft::net::{PeerSecrets, Presence, Standing};
+use punctual_state::machine::Machine;
+
+use super::NodeContext;
+use super::runtime::Scope;
+
+/// Who a node is to the others, in one life.
+pub struct Door {
+    pub(super) scope: Scope,
+    pub(super) presence: Presence,
+    rt: Arc<dyn Runtime>,
+    /// The lives that have let this one in, and as whom each was called.
+    connections: Mutex<BTreeSet<(Scope, u64)>>,
+}
+
+pub(super) fn secret(number: u64) -> PeerSecrets {
+    PeerSecrets::read(&format!("{number:032}")).expect("long enough")
+}
+
+impl Door {
+    pub(super) fn new(node: &NodeContext, machine: Arc<dyn Machine>) -> Arc<Self> {
+        let (id, world) = (node.scope.node, &node.world.inner);
+        let mut founders: BTreeSet<u64> = world.founders.keys().copied().collect();
+        if !founders.contains(&id) {
+            founders.clear();
+        }
+        let (workload, stop) = (
+            Arc::clone(&world.workload),
+            node.world.stop_hook(node.scope),
+        );
+        let presence = Presence {
+            id,
+            cluster: "sim".into(),
+            births: Arc::clone(&world.nodes.lock()[&id].births),
+            secrets: secret(0),
+            tls: None,
+            standing: Arc::new(move || Standing {
+                cluster_id: workload.cluster_id(id),
+                ..Standing::of(&machine.applied(), &founders)
+            }),
+            refusals: Arc::default(),
+            on_refused: Arc::new(move |why, _| stop(&Fault::Lost(format!("refused as {why:?}")))),
+        };
+        Arc::new(Self {
+            scope: node.scope,
+            presence,
+            rt: Arc::clone(&node.rt),
+            connections: Mutex::default(),
+        })
+    }
+
+    /// Whether `caller` goes on after a handshake with this node, and whether this node does.
+    pub(super) fn shake(&self, caller: &Presence, to: u64) -> (bool, bool) {
+        let visit = caller.visit(&self.presence, to, self.rt.as_ref());
+        let mut visit = pin!(tokio::task::unconstrained(visit));
+        let done = (0..100).find_map(|_| visit.as_mut().now_or_never());
+        done.expect("a handshake waits for nothing but its other side")
+    }
+
+    /// Whether this node has, or gets, a connection to `host`, which it calls as node `to`.
+    pub(super) fn reaches(&self, host: &Self, to: u64) -> bool {
+        let mut open = self.connections.lock();
+        open.contains(&(host.scope, to))
+            || (host.shake(&self.presence, to) == (true, true) && open.insert((host.scope, to)))
+    }
+}

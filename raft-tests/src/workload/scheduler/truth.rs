@@ -1,0 +1,87 @@
+//! Each entry against what only the harness knows: the true time, and the builds of the nodes.
+//!
+//! Callers: the wrapped state machine. Time is judged under every ill, and among drawn faults until the first one hits a clock:
+//! a majority of clocks may then be wrong alike, which is believed. Leases and retention go by log time, so its bound is theirs.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use punctual_base::record::LEVEL;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::codec::Frame;
+use punctual_model::command::outcome::{GrantResult, Outcome};
+use punctual_model::command::schedules::{ScheduleCommand, Step};
+use punctual_model::command::{Batch, Command};
+use punctual_state::replica::{BatchAnswer, Replica};
+
+use crate::sim::World;
+use crate::sim::ills::Ill;
+
+const EARLY_MAX: Millis = Millis(10);
+/// A few late reads and slow commits in a row.
+const LATE_MAX: Millis = Millis::secs(10);
+
+/// Call after `batch` was applied for the first time.
+pub(super) fn check(
+    world: &World,
+    replica: &Replica,
+    batch: &Batch,
+    answer: Option<&Arc<dyn Any + Send + Sync>>,
+) {
+    let wrong = |what| world.observer().violation(what);
+    let oldest = world.oldest_build();
+    let mut frames = batch.commands.iter().flat_map(Frame::encode);
+    if oldest < LEVEL && frames.any(|frame| frame.level() > oldest) {
+        wrong(format!(
+            "a node of level {oldest} cannot read what was written"
+        ));
+    }
+    let count = |name| world.counters().get(name);
+    let answer = answer.and_then(|answer| answer.downcast_ref::<BatchAnswer>());
+    let (Some(answer), 0) = (
+        answer,
+        count("fault_clock_jump") + count("fault_clock_drift"),
+    ) else {
+        return;
+    };
+    let (truth, resident) = (world.truth(), replica.resident());
+    let has_come = |what: &str, at: Timestamp| {
+        if at.since(truth) > EARLY_MAX {
+            wrong(format!("{what} {at} came at {truth}"));
+        }
+    };
+    has_come("log time", answer.now);
+    // Elsewhere an entry may wait long for a majority.
+    if world.options().ill == Some(Ill::ClocksSetBack)
+        && count("ills") > 0
+        && truth.since(answer.now) > LATE_MAX
+    {
+        wrong(format!("time fell behind: {} at {truth}", answer.now));
+    }
+    for (envelope, outcome) in batch.commands.iter().zip(&answer.outcomes) {
+        match (&envelope.command, outcome) {
+            (Command::Schedule(ScheduleCommand::Fire(fire)), Outcome::Fired { .. }) => {
+                for step in &fire.steps {
+                    let Step::Create { planned, .. } = step else {
+                        continue;
+                    };
+                    let due = planned
+                        .due_at
+                        .shifted(resident.cluster.corrections.offset());
+                    has_come("the occurrence of", due);
+                    if answer.now.since(due.max(resident.cluster.took_office_at)) > LATE_MAX {
+                        wrong(format!("the occurrence of {due} came only at {truth}"));
+                    }
+                }
+            }
+            (_, Outcome::Granted(results)) => {
+                for result in results {
+                    if let GrantResult::Granted(granted) = result {
+                        has_come("work for", granted.execution.due_at);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Both sides of a handshake, and what each concludes from it, over any stream.
+//!
+//! Callers: `connect` and `listen` over sockets; the simulation through [`Presence::visit`].
+
+use super::super::transport::Lane;
+use super::handshake::{self, Call, Hello, Welcome, say};
+use super::presence::Presence;
+use super::stream::{Stream, stream_of};
+use punctual_base::canary::planted;
+use punctual_base::rt::Runtime;
+
+impl Presence {
+    /// The calling side. The error says why nothing may follow.
+    pub(super) async fn call(
+        &self,
+        stream: &mut Stream,
+        (to, lane): (u64, Lane),
+        rt: &dyn Runtime,
+    ) -> Result<(), String> {
+        let nonce = [rt.random_u64(), rt.random_u64()];
+        let hello = self.hello(to, lane, nonce);
+        let answer = handshake::call(stream, &hello, &self.secrets).await?;
+        self.heed(to, answer.welcome);
+        if answer.welcome != Welcome::Ok {
+            return Err(answer.welcome.to_caller().to_owned());
+        }
+        if hello.cluster_id != 0 && ![0, hello.cluster_id].contains(&answer.cluster_id) {
+            return Err(Welcome::Cluster.to_caller().to_owned());
+        }
+        match self.meet(rt, to, answer.birth).await {
+            true => Ok(()),
+            false => Err(Welcome::Replaced.to_caller().to_owned()),
+        }
+    }
+
+    /// The listening side. What comes of a refusal is the caller's affair: whatever it says, this node goes on.
+    pub(super) async fn hear(&self, stream: &mut Stream, rt: &dyn Runtime) -> Option<Hello> {
+        let call = match Call::receive(stream).await {
+            Ok(call) => call,
+            Err(why) => {
+                let why = why?;
+                tracing::warn!("refused a peer connection: {}", why.to_listener());
+                let _caller_gone = say(stream, &[why as u8]).await;
+                return None;
+            }
+        };
+        let hello = &call.hello;
+        let nonce = [rt.random_u64(), rt.random_u64()];
+        let answer = self.answer(&call, nonce);
+        let proven = call.answer(stream, &answer, &self.secrets).await;
+        let why = match (proven || planted("secret_not_checked"), answer.welcome) {
+            (true, Welcome::Ok) => return Some(call.hello),
+            (true, refused) => refused.to_listener(),
+            // A caller with another secret hangs up, as does one that has waited too long.
+            (false, _) => {
+                "the network is slow, or it has another peer_secret than this node, or only one of the two has any"
+            }
+        };
+        let (from, cluster) = (hello.from, &hello.cluster);
+        tracing::warn!(from, cluster, "refused a peer connection: {why}");
+        None
+    }
+
+    /// A handshake in memory with `host`, which is taken for node `to`. Answers whether this side goes on, and whether that one does.
+    pub async fn visit(&self, host: &Self, to: u64, rt: &dyn Runtime) -> (bool, bool) {
+        let (here, there) = tokio::io::duplex(2_048);
+        let calling = async {
+            self.call(&mut stream_of(here), (to, Lane::Control), rt)
+                .await
+                .is_ok()
+        };
+        let hearing = async {
+            match host.hear(&mut stream_of(there), rt).await {
+                Some(hello) => host.meet(rt, hello.from, hello.from_birth).await,
+                None => false,
+            }
+        };
+        futures::future::join(calling, hearing).await
+    }
+}
