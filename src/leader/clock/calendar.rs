@@ -4,7 +4,7 @@
 //! which reads the wall clock only through [`StampClock::wall`]; the office as it begins.
 //! Invariant: a gap that this process has not measured itself is an outage, not a correction: stamps leap over it.
 
-use super::{Rate, StampClock, elapsed, has_begun, is_near};
+use super::{PeerVerdict, Rate, StampClock, elapsed, has_begun, is_near};
 use punctual_base::time::{Millis, Timestamp};
 
 /// So long after a node alone had to take its clock's word, the time service may still set it back.
@@ -74,7 +74,11 @@ impl StampClock {
         let steady = self.calendar.steady.replace(zero);
         let going = steady.unwrap_or(zero).max(replicated.minus(now));
         let least = self.correction_min();
-        let is_leap = !is_near(going, zero, self.bounds.leap.max(least));
+        let unconfirmed = match self.peers.judge(self.clock.wall()) {
+            PeerVerdict::Agree => least,
+            _ => self.bounds.leap.max(least),
+        };
+        let is_leap = !is_near(going, zero, unconfirmed);
         if !((is_leap || going.since(zero) > least) && is_read && has_begun(replicated)) {
             return None;
         }

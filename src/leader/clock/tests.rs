@@ -323,7 +323,7 @@ fn trusted_time_is_kept_when_it_has_moved() {
 
 #[test]
 fn a_confirmed_leap_moves_the_offset_and_stamps_keep_their_speed() {
-    for by in [2 * HOUR, -2 * HOUR] {
+    for by in [2 * HOUR, -2 * HOUR, 40_000, -40_000] {
         // A follower, which is elected after all clocks were set.
         let mut bench = Bench::start(Agree, 5_000, None);
         bench.stamps.observe(at(-20));
