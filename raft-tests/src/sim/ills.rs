@@ -69,6 +69,8 @@ pub(super) fn draw(seed: Seed, options: &mut Options) {
     }
     match options.ill {
         Some(Ill::LateReads) => options.reads_late = true,
+        // A snapshot that is sent before the next digest would carry the row to others, and make it that of the majority.
+        Some(Ill::Rot) => options.raft.log_tail_bytes = 1 << 30,
         Some(Ill::Upgrade) => options.raft.reads = FIRST_LEVEL,
         _ => {}
     }
