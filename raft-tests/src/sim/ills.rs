@@ -41,13 +41,9 @@ pub enum Ill {
     Upgrade,
     /// The leader dies while the others' clocks are months ahead, each differently. Time must not follow them.
     SkewedElection,
-<<<<<<< HEAD
     /// Leaders are cut off, one after the other. Unless messages get lost, the next is elected when the lease has ended.
     VanishedLeader,
-    /// All clocks are set back by two hours, and forward again in the end. Time must keep its speed.
-=======
     /// All clocks are set back by two hours or 40 seconds, and forward again in the end. Time must keep its speed.
->>>>>>> 99499a5e (safety: copies wait, founders wait for each other, full disks are outlasted; every seed runs what real nodes run)
     ClocksSetBack,
     /// An empty node asks for the name of a living one, and must be refused. Then that one loses its disk, and another empty one
     /// must get its vote, although a leader crashes on the way.
@@ -115,13 +111,10 @@ pub(super) async fn strike(world: &World, ill: Ill) {
             }
             return sleep(Duration::from_secs(25)).await;
         }
-<<<<<<< HEAD
         Ill::VanishedLeader => return cut_leaders_off(world).await,
-=======
         Ill::UnwitnessedCopy => return restore_unseen(world, node).await,
         Ill::WipedDisk => wipe(world, node).await,
         Ill::Upgrade => return upgrade(world).await,
->>>>>>> 99499a5e (safety: copies wait, founders wait for each other, full disks are outlasted; every seed runs what real nodes run)
         Ill::LostDisk => return newcomers::replace(world, node, &mut rng).await,
         Ill::HostilePeer => return newcomers::harass(world, &mut rng).await,
         Ill::FullDisks => return fill_disks(world).await,
