@@ -21,6 +21,7 @@ pub mod config;
 pub mod crontab;
 pub mod import;
 pub mod node;
+pub mod provider;
 
 /// For programs in Rust that talk to Punctual: the typed client, the worker loop, the JSON types, and conversions from the
 /// types of `cron`, `chrono-tz` and `chrono`. The crate `punctual-client` alone is a smaller dependency.

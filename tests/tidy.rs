@@ -27,6 +27,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("src/config", &[]),
     ("src/crontab", &[]),
     ("src/import", &["src/crontab"]),
+    ("src/provider", &["src/crontab"]),
     ("src/node", &["src/config"]),
     ("src/backup", &["src/config", "src/node"]),
     (
@@ -38,6 +39,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "src/crontab",
             "src/import",
             "src/node",
+            "src/provider",
         ],
     ),
 ];
@@ -341,6 +343,7 @@ fn the_page_of_the_black_box_tests_names_each_file() {
     let page = fs::read_to_string(root().join("jepsen/README.md")).expect("jepsen/README.md");
     let mut files = Vec::new();
     rust_files(&root().join("jepsen/tests"), &mut files);
+    files.retain(|path| path.parent().is_some_and(|dir| dir.ends_with("tests")));
     let names = files.iter().filter_map(|path| path.file_name()?.to_str());
     let missing: Vec<_> = names
         .filter(|name| !page.contains(&format!("(tests/{name})")))

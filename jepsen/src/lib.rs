@@ -9,6 +9,7 @@
 pub mod bench;
 pub mod chaos;
 pub mod cluster;
+pub mod fault_server;
 pub mod history;
 pub mod http;
 pub mod links;

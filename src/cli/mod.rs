@@ -46,6 +46,7 @@ mod output;
 mod paging;
 mod preview;
 mod progress;
+mod provide;
 mod queue;
 mod retry;
 mod schedule;
@@ -177,6 +178,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
         Noun::Store(verb) => store::run(&verb, &connection, output),
         Noun::Backup(verb) => block_on(backup::run(verb, &connection, output)),
         Noun::Worker(words) => block_on(workers::run(*words, &connection, output)),
+        Noun::Provider(verb) => block_on(provide::run(verb, &connection, output)),
         Noun::ExecAs { user, command } => {
             match exec_as(&user, &command).map_err(Failure::other)? {}
         }

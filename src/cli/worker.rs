@@ -256,7 +256,7 @@ fn as_json(s: &Summary) -> serde_json::Value {
     clippy::disallowed_methods,
     reason = "a worker runs on its own tokio, outside the simulation"
 )]
-fn on_signals(
+pub(super) fn on_signals(
     shutdown: Shutdown,
     tell: bool,
     output: Output,

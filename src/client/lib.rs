@@ -62,6 +62,7 @@ mod queues;
 mod retry;
 mod schedules;
 mod servers;
+mod steps;
 mod tenants;
 mod tls;
 mod token;

@@ -58,7 +58,7 @@ const FIELDS: [Field; 5] = [
 ];
 
 /// Whether a word can only be a time field: numbers, stars, names of months and days, and what joins them.
-pub(super) fn looks_like_field(word: &str) -> bool {
+pub(crate) fn looks_like_field(word: &str) -> bool {
     let piece = |p: &str| {
         let number = p.trim_end_matches(['L', 'W']);
         let name = p.to_ascii_lowercase();

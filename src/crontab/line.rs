@@ -1,13 +1,13 @@
 //! One line of a crontab, taken apart as Debian's cron and cronie do.
 //!
-//! Callers: `crontab`. Pure.
+//! Callers: `crontab`, `provider::crontab`. Pure.
 
 use super::Flavour;
 use super::fields::{ALIASES, looks_like_field};
 
 /// What a line is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Line<'a> {
+pub(crate) enum Line<'a> {
     /// Nothing, or a comment.
     Empty,
     /// `NAME=value`.
@@ -25,11 +25,11 @@ pub(super) enum Line<'a> {
 
 /// `NAME=value`, either side in matching quotes or bare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Setting<'a> {
+pub(crate) struct Setting<'a> {
     /// Name, without quotes.
-    pub(super) name: &'a str,
+    pub(crate) name: &'a str,
     /// Value, without quotes or else without the blanks around it.
-    pub(super) value: &'a str,
+    pub(crate) value: &'a str,
     /// Whether the value stood in quotes.
     pub(super) quoted: bool,
 }
@@ -37,7 +37,7 @@ pub(super) struct Setting<'a> {
 pub(super) const BLANKS: [char; 2] = [' ', '\t'];
 
 /// Takes a line apart; `text` has no line end.
-pub(super) fn read(text: &str) -> Line<'_> {
+pub(crate) fn read(text: &str) -> Line<'_> {
     let text = text.trim_start_matches(BLANKS);
     if text.is_empty() || text.starts_with('#') {
         return Line::Empty;
@@ -62,7 +62,7 @@ pub(super) fn read(text: &str) -> Line<'_> {
 }
 
 /// The first word and what follows it without the blanks between.
-pub(super) fn split_word(text: &str) -> (&str, &str) {
+pub(crate) fn split_word(text: &str) -> (&str, &str) {
     match text.find(BLANKS) {
         Some(end) => {
             let (word, rest) = text.split_at(end);

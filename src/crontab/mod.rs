@@ -22,12 +22,12 @@ use punctual_wire::Span;
 
 mod fields;
 mod foreign;
-mod line;
+pub(crate) mod line;
 mod origin;
 mod plan;
 mod user;
 
-pub(crate) use fields::{ALIASES, MONTHS, WEEKDAYS};
+pub(crate) use fields::{ALIASES, MONTHS, WEEKDAYS, looks_like_field};
 pub(crate) use origin::schedule_id;
 pub use origin::{Known, name};
 pub use plan::plan;

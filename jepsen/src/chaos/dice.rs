@@ -31,7 +31,7 @@ impl Dice {
         low + signed(self.draw() % (high.abs_diff(low) + 1))
     }
 
-    pub(super) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.below(of.len())]
     }
 

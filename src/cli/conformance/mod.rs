@@ -15,6 +15,7 @@ use cases::CASES;
 mod cases;
 mod messages;
 mod play;
+pub(super) mod provider;
 mod server;
 
 /// Cases at a time: they wait more than they work.
@@ -48,17 +49,7 @@ pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
             break;
         };
         failed += usize::from(result.is_err());
-        if output.is_json() {
-            output.json(&serde_json::json!({
-                "case": case.name, "passed": result.is_ok(), "expected": case.expected, "found": result.err(),
-            }));
-            continue;
-        }
-        let verdict = if result.is_ok() { "passed" } else { "FAILED" };
-        output.line(&format!("{verdict}  {:<14}  {}", case.name, case.expected));
-        if let Err(found) = result {
-            output.block(&format!("But: {found}."));
-        }
+        tell(case.name, case.expected, &result, output);
     }
     if failed == 0 {
         output.note(&format!("all {} cases passed", chosen.len()));
@@ -69,4 +60,17 @@ pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
         chosen.len()
     ));
     Ok(Code::Failed)
+}
+
+fn tell(case: &str, expected: &str, result: &Result<(), String>, output: &Output) {
+    if output.is_json() {
+        return output.json(&serde_json::json!({
+            "case": case, "passed": result.is_ok(), "expected": expected, "found": result.as_ref().err(),
+        }));
+    }
+    let verdict = if result.is_ok() { "passed" } else { "FAILED" };
+    output.line(&format!("{verdict}  {case:<14}  {expected}"));
+    if let Err(found) = result {
+        output.block(&format!("But: {found}."));
+    }
 }

@@ -96,7 +96,7 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
     result
 }
 
-fn start(command: &[String], servers: &str, pass_output: bool) -> Result<Child, String> {
+pub(super) fn start(command: &[String], servers: &str, pass_output: bool) -> Result<Child, String> {
     let (program, arguments) = command.split_first().ok_or("no command")?;
     let output = || match pass_output {
         true => Stdio::inherit(),

@@ -28,7 +28,11 @@ pub(super) async fn attend<H: Handler>(
             held: Arc::clone(&held),
         };
         let task = AbortOnDrop(spawn(async move { handler.run(work).await }));
-        finish(task, &held).await
+        let is_over =
+            |outcome: &Outcome| H::ENDS_LEASE && matches!(outcome, Outcome::Success { .. });
+        finish(task, &held)
+            .await
+            .filter(|outcome| !is_over(outcome))
     } else {
         None
     };

@@ -151,6 +151,10 @@ pub fn fresh_worker_id() -> String {
 
 /// Does the work of one lease.
 pub trait Handler: Send + Sync + 'static {
+    /// Whether it ends its lease by a call of its own before it succeeds, as a provider does. Its successes are then not
+    /// reported, and count in [`Summary::lost`].
+    const ENDS_LEASE: bool = false;
+
     /// Runs until done. The future is dropped when the lease ends first; [`Work::stopped`] tells a little earlier.
     fn run(&self, work: Work) -> impl Future<Output = Outcome> + Send;
 }

@@ -1,0 +1,503 @@
+//! A provider with the HTTP contract of `docs/providers.md`, which misbehaves as a seed says and keeps a record.
+//!
+//! Callers: tests, chaos runs, the binary `fault-server`. The fault of a write depends on the seed, the job's name and how many
+//! writes that job has had. An enabled job with `* * * * *` or `*/N * * * * *` runs by the wall clock: see [`FaultServer::runs`].
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use axum::{Json, Router, routing};
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::chaos::dice::Dice;
+
+const PAGE: usize = 10;
+
+/// What can happen to a write. Times are in [`Faults::unit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    SilenceAfterCommit,
+    ErrorAfterCommit,
+    /// It arrives once more after 5.
+    Duplicate,
+    /// 504, and it commits after 5.
+    DelayedCommit,
+    /// Reads show the old job for 3.
+    StaleReads,
+    /// 429, with a `Retry-After` of 1.
+    Throttled,
+    /// It commits and answers after 20.
+    Slow,
+    TruncatedBody,
+}
+
+impl Fault {
+    pub const ALL: [Self; 8] = [
+        Self::SilenceAfterCommit,
+        Self::ErrorAfterCommit,
+        Self::Duplicate,
+        Self::DelayedCommit,
+        Self::StaleReads,
+        Self::Throttled,
+        Self::Slow,
+        Self::TruncatedBody,
+    ];
+}
+
+/// What is wrong with the service as a whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// Every request gets 503.
+    Down,
+    /// No request is answered while it lasts.
+    Hung,
+    SecondPageFails,
+    /// A list holds only so many per cent of the jobs.
+    Lists(usize),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Faults {
+    pub seed: u64,
+    /// Of the writes.
+    pub percent: usize,
+    pub unit: Duration,
+    /// How long every write takes.
+    pub latency: Duration,
+    pub outage: Option<Outage>,
+}
+
+impl Default for Faults {
+    fn default() -> Self {
+        Self {
+            seed: 0,
+            percent: 0,
+            unit: Duration::from_secs(1),
+            latency: Duration::ZERO,
+            outage: None,
+        }
+    }
+}
+
+/// Where [`FaultServer::trap`] holds a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The read of one job.
+    Read,
+    BeforeCommit,
+    AfterCommit,
+}
+
+/// A request that is held until this is dropped.
+pub type Caught = oneshot::Sender<()>;
+
+/// A write as it arrived.
+#[derive(Clone, Debug)]
+pub struct Write {
+    pub name: String,
+    pub at: Instant,
+    pub fault: Option<Fault>,
+}
+
+#[derive(Default)]
+struct Slot {
+    fence: u64,
+    /// `null`: deleted.
+    job: Value,
+    stale: Option<(Value, Instant)>,
+    /// Due times up to this are in `runs`.
+    ran_until: i64,
+    runs: Vec<i64>,
+}
+
+impl Slot {
+    fn run_until(&mut self, now: i64) {
+        let seconds = match self.job["spec"]["cron"]
+            .as_str()
+            .filter(|_| self.job["enabled"] == true)
+        {
+            Some("* * * * *") => Some(60),
+            cron => cron.and_then(|cron| {
+                cron.strip_prefix("*/")?
+                    .strip_suffix(" * * * * *")?
+                    .parse::<u8>()
+                    .ok()
+            }),
+        };
+        if let Some(period) = seconds.map(|seconds| i64::from(seconds.max(1)) * 1_000) {
+            self.runs
+                .extend((self.ran_until / period + 1..=now / period).map(|n| n * period));
+        }
+        self.ran_until = self.ran_until.max(now);
+    }
+
+    fn shown(&self) -> Option<Value> {
+        let stale = self
+            .stale
+            .as_ref()
+            .filter(|(_, until)| Instant::now() < *until);
+        Some(stale.map_or(&self.job, |(old, _)| old).clone()).filter(Value::is_object)
+    }
+}
+
+#[derive(Default)]
+struct Record {
+    faults: Faults,
+    slots: BTreeMap<String, Slot>,
+    tokens: BTreeMap<String, (String, Value)>,
+    violations: Vec<String>,
+    writes: Vec<Write>,
+    requests: usize,
+    superseded: usize,
+    in_flight: usize,
+    most_in_flight: usize,
+    trap: Option<(Phase, oneshot::Sender<Caught>)>,
+}
+
+#[derive(Clone)]
+struct Service(Arc<Mutex<Record>>);
+
+/// It stops listening when it is dropped.
+pub struct FaultServer {
+    service: Service,
+    url: String,
+    task: tokio::task::AbortHandle,
+}
+
+impl Drop for FaultServer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl FaultServer {
+    /// Listens on loopback; port 0: on any.
+    ///
+    /// # Errors
+    /// When the port is taken.
+    pub async fn start(port: u16, faults: Faults) -> Result<Self, String> {
+        let listener = tokio::net::TcpListener::bind(("127.0.0.1", port))
+            .await
+            .map_err(|e| e.to_string())?;
+        let url = format!(
+            "http://{}",
+            listener.local_addr().map_err(|e| e.to_string())?
+        );
+        let service = Service(Arc::new(Mutex::new(Record {
+            faults,
+            ..Record::default()
+        })));
+        let routes = Router::new()
+            .route("/jobs", routing::get(list))
+            .route("/jobs/{name}", routing::get(read).put(write).delete(write));
+        let task =
+            crate::spawn(axum::serve(listener, routes.with_state(service.clone())).into_future())
+                .abort_handle();
+        Ok(Self { service, url, task })
+    }
+
+    #[must_use]
+    pub fn url(&self) -> String {
+        self.url.clone()
+    }
+
+    pub fn set(&self, faults: Faults) {
+        self.service.record().faults = faults;
+    }
+
+    /// Holds the next request that reaches `phase`.
+    #[must_use]
+    pub fn trap(&self, phase: Phase) -> oneshot::Receiver<Caught> {
+        let (sender, caught) = oneshot::channel();
+        self.service.record().trap = Some((phase, sender));
+        caught
+    }
+
+    /// Changes every job behind the scheduler's back.
+    pub fn tamper(&self, change: impl Fn(&mut Value)) {
+        self.service
+            .record()
+            .slots
+            .values_mut()
+            .for_each(|slot| change(&mut slot.job));
+    }
+
+    #[must_use]
+    pub fn jobs(&self) -> BTreeMap<String, Value> {
+        let record = self.service.record();
+        let present = record.slots.iter().filter(|(_, slot)| slot.job.is_object());
+        present
+            .map(|(name, slot)| (name.clone(), slot.job.clone()))
+            .collect()
+    }
+
+    /// Every run so far: the job, and the due time in Unix milliseconds.
+    #[must_use]
+    pub fn runs(&self) -> Vec<(String, i64)> {
+        let mut all = Vec::new();
+        for (name, slot) in &mut self.service.record().slots {
+            slot.run_until(Timestamp::now().as_millisecond());
+            all.extend(slot.runs.iter().map(|due| (name.clone(), *due)));
+        }
+        all
+    }
+
+    /// Tokens that came with two bodies, and versions that passed the fence after a higher one.
+    #[must_use]
+    pub fn violations(&self) -> Vec<String> {
+        self.service.record().violations.clone()
+    }
+
+    #[must_use]
+    pub fn writes(&self) -> Vec<Write> {
+        self.service.record().writes.clone()
+    }
+
+    /// Reads and writes, answered or not.
+    #[must_use]
+    pub fn requests(&self) -> usize {
+        self.service.record().requests
+    }
+
+    /// Writes that the fence has stopped.
+    #[must_use]
+    pub fn superseded(&self) -> usize {
+        self.service.record().superseded
+    }
+
+    /// Most writes that were within their [`Faults::latency`] at once.
+    #[must_use]
+    pub fn most_in_flight(&self) -> usize {
+        self.service.record().most_in_flight
+    }
+}
+
+impl Service {
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn admit(&self) -> Result<Faults, StatusCode> {
+        self.record().requests += 1;
+        loop {
+            let faults = self.record().faults;
+            match faults.outage {
+                Some(Outage::Down) => return Err(StatusCode::SERVICE_UNAVAILABLE),
+                Some(Outage::Hung) => sleep(Duration::from_millis(50)).await,
+                _ => return Ok(faults),
+            }
+        }
+    }
+
+    async fn pass(&self, phase: Phase) {
+        let trap = self.record().trap.take_if(|(at, _)| *at == phase);
+        if let Some((_, hunter)) = trap {
+            let (caught, released) = oneshot::channel();
+            drop(hunter.send(caught));
+            let _dropped = released.await;
+        }
+    }
+
+    /// Records a write, and draws its fault.
+    fn arrive(&self, name: &str, token: &str, body: &Value) -> Option<Fault> {
+        let mut record = self.record();
+        let call = (name.to_owned(), body.clone());
+        if let Some(other) = record
+            .tokens
+            .insert(token.into(), call.clone())
+            .filter(|other| *other != call)
+        {
+            record.violations.push(format!(
+                "token {token:?} came with {other:?} and with {call:?}"
+            ));
+        }
+        let earlier = record
+            .writes
+            .iter()
+            .filter(|write| write.name == name)
+            .count();
+        let mut dice = Dice::new(record.faults.seed, &format!("{name} {earlier}"));
+        let fault = (dice.below(100) < record.faults.percent).then(|| dice.pick(&Fault::ALL));
+        record.writes.push(Write {
+            name: name.into(),
+            at: Instant::now(),
+            fault,
+        });
+        record.in_flight += 1;
+        record.most_in_flight = record.most_in_flight.max(record.in_flight);
+        fault
+    }
+
+    /// A body without `spec` deletes.
+    fn commit(&self, name: &str, body: &Value, stale_for: Duration) -> StatusCode {
+        let record = &mut *self.record();
+        let slot = record.slots.entry(name.into()).or_default();
+        let fence = body["fence"].as_u64().unwrap_or(0);
+        if fence < slot.fence {
+            record.superseded += 1;
+            return StatusCode::PRECONDITION_FAILED;
+        }
+        if body["owner"] == slot.job["owner"]
+            && body["version"].as_u64() < slot.job["version"].as_u64()
+        {
+            record
+                .violations
+                .push(format!("{body} replaced {}", slot.job));
+        }
+        let now = Timestamp::now().as_millisecond();
+        slot.run_until(now);
+        let instant = |ms: &i64| {
+            Timestamp::from_millisecond(*ms)
+                .unwrap_or_default()
+                .to_string()
+        };
+        let mut job = Value::Null;
+        if body.get("spec").is_some() {
+            job = body.clone();
+            job["name"] = name.into();
+            // A repeat has changed nothing.
+            job["changed_at"] = if fence == slot.fence {
+                slot.job["changed_at"].clone()
+            } else {
+                instant(&now).into()
+            };
+            job["last_run_at"] = slot
+                .runs
+                .last()
+                .filter(|_| body["enabled"] == false)
+                .map(instant)
+                .into();
+        }
+        slot.stale = Some((
+            std::mem::replace(&mut slot.job, job),
+            Instant::now() + stale_for,
+        ));
+        slot.fence = fence;
+        StatusCode::OK
+    }
+
+    async fn carry_out(
+        self,
+        name: String,
+        body: Value,
+        fault: Option<Fault>,
+        faults: Faults,
+    ) -> Response {
+        let unit = faults.unit;
+        sleep(faults.latency).await;
+        self.record().in_flight -= 1;
+        if matches!(fault, Some(Fault::Duplicate | Fault::DelayedCommit)) {
+            let (service, name, body) = (self.clone(), name.clone(), body.clone());
+            crate::spawn(async move {
+                sleep(unit * 5).await;
+                service.commit(&name, &body, Duration::ZERO)
+            });
+        }
+        match fault {
+            Some(Fault::DelayedCommit) => return StatusCode::GATEWAY_TIMEOUT.into_response(),
+            Some(Fault::Throttled) => {
+                return (
+                    StatusCode::TOO_MANY_REQUESTS,
+                    [("retry-after", unit.as_secs_f64().to_string())],
+                )
+                    .into_response();
+            }
+            Some(Fault::Slow) => sleep(unit * 20).await,
+            _ => {}
+        }
+        let status = self.commit(
+            &name,
+            &body,
+            unit * 3 * u32::from(fault == Some(Fault::StaleReads)),
+        );
+        self.pass(Phase::AfterCommit).await;
+        match fault {
+            Some(Fault::ErrorAfterCommit) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+            Some(Fault::SilenceAfterCommit) => {
+                Body::from_stream(stream::pending::<std::io::Result<Bytes>>()).into_response()
+            }
+            Some(Fault::TruncatedBody) => {
+                let pieces = stream::iter([Ok("{\"na"), Err(std::io::Error::other("cut"))]);
+                let one_by_one = pieces.then(|piece| async {
+                    sleep(Duration::from_millis(1)).await;
+                    piece
+                });
+                Body::from_stream(one_by_one).into_response()
+            }
+            _ => status.into_response(),
+        }
+    }
+}
+
+type Words = Query<BTreeMap<String, String>>;
+
+async fn list(
+    State(service): State<Service>,
+    Query(query): Words,
+) -> Result<Json<Value>, StatusCode> {
+    let cursor = query.get("cursor").map(String::as_str);
+    let percent = match service.admit().await?.outage {
+        Some(Outage::SecondPageFails) if cursor.is_some() => {
+            return Err(StatusCode::INTERNAL_SERVER_ERROR);
+        }
+        Some(Outage::Lists(percent)) => percent,
+        _ => 100,
+    };
+    let record = service.record();
+    let listed = record.slots.iter().take(record.slots.len() * percent / 100);
+    let rest = listed.filter(|(name, _)| Some(name.as_str()) > cursor);
+    let items: Vec<_> = rest
+        .filter_map(|(_, slot)| slot.shown())
+        .take(PAGE)
+        .collect();
+    Ok(Json(
+        json!({"next_cursor": items.get(PAGE - 1).map(|job| &job["name"]), "items": items}),
+    ))
+}
+
+async fn read(
+    State(service): State<Service>,
+    Path(name): Path<String>,
+) -> Result<(StatusCode, Json<Value>), StatusCode> {
+    service.admit().await?;
+    let job = service.record().slots.get(&name).and_then(Slot::shown);
+    service.pass(Phase::Read).await;
+    Ok(job.map_or(
+        (StatusCode::NOT_FOUND, Json(json!({"absent": true}))),
+        |job| (StatusCode::OK, Json(job)),
+    ))
+}
+
+async fn write(
+    State(service): State<Service>,
+    Path(name): Path<String>,
+    Query(query): Words,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, StatusCode> {
+    let faults = service.admit().await?;
+    let body = match query.get("fence") {
+        Some(fence) => json!({"fence": fence.parse::<u64>().ok()}),
+        None => serde_json::from_slice(&body).unwrap_or_default(),
+    };
+    let token = headers
+        .get("idempotency-key")
+        .and_then(|token| token.to_str().ok());
+    let token = token
+        .filter(|_| body["fence"].is_u64())
+        .ok_or(StatusCode::BAD_REQUEST)?;
+    service.pass(Phase::BeforeCommit).await;
+    let fault = service.arrive(&name, token, &body);
+    // From here on it happens even if the caller hangs up.
+    let answer = crate::spawn(service.carry_out(name, body, fault, faults)).await;
+    answer.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)
+}

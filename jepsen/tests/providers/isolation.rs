@@ -1,0 +1,295 @@
+//! Several providers and tenants: caps under dying leaders, outages, a flood of drift.
+
+use std::time::Duration;
+
+use jepsen::fault_server::{FaultServer, Faults, Outage};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::faults::start;
+use super::rig::{Rig, SECOND, http, job, jobs, policy, provider, size, until, with};
+
+fn tenant(name: &str) -> Value {
+    json!({"kind": "Tenant", "name": name, "spec": {}})
+}
+
+const LATENCY: Duration = Duration::from_millis(200);
+
+/// Of job `i`, whose provider is `i % 4`.
+fn group(of: &str, i: usize) -> usize {
+    match of {
+        "tenant" => i / 4 % 3,
+        "class" => i / 2 % 2,
+        "cluster" => i % 2,
+        "region" => i % 4 / 3,
+        _ => 0,
+    }
+}
+
+/// Changes `count` jobs under `caps`, and kills up to `kills` leaders meanwhile.
+async fn change_under(
+    rig: &mut Rig,
+    servers: &[FaultServer],
+    caps: Value,
+    count: usize,
+    kills: usize,
+) {
+    rig.apply(&[policy(json!({"rules": {"max_in_flight": caps}}))])
+        .await;
+    let one = |i: usize| {
+        let more = json!({"name": format!("t{}/j{i}", group("tenant", i)), "class": format!("k{}", group("class", i))});
+        with(
+            job(&format!("p{}", i % 4), &i.to_string(), caps.clone()),
+            more,
+        )
+    };
+    let plan = rig
+        .plan(&Vec::from_iter((0..count).map(one)), Value::Null)
+        .await;
+    rig.decide("approve", &plan).await;
+    let (began, mut killed) = (Instant::now(), 0);
+    if kills > 1 {
+        rig.kill_leader().await;
+        killed += 1;
+    }
+    rig.decide("apply", &plan).await;
+    while killed < kills && rig.straggler("").await.is_some() {
+        sleep(SECOND * 3 / if count > 100 { 1 } else { 8 }).await;
+        rig.kill_leader().await;
+        killed += 1;
+    }
+    rig.settled().await;
+    eprintln!(
+        "{count} in sync after {:.1?} and {killed} killed leaders",
+        began.elapsed()
+    );
+    assert_eq!(
+        servers
+            .iter()
+            .flat_map(FaultServer::jobs)
+            .filter(|(_, job)| job["spec"] == caps)
+            .count(),
+        count
+    );
+    let writes = servers
+        .iter()
+        .flat_map(FaultServer::writes)
+        .filter(|write| write.at >= began);
+    let writes = Vec::from_iter(writes.map(|write| (write.name.parse().unwrap(), write.at)));
+    for (of, cap) in caps.as_object().unwrap() {
+        let beside = |(i, at): &(usize, Instant)| {
+            let same = writes
+                .iter()
+                .filter(|(j, _)| group(of, *i) == group(of, *j));
+            same.filter(|(_, from)| (*from..*from + LATENCY).contains(at))
+                .count() as u64
+        };
+        let most = writes.iter().map(beside).max().unwrap();
+        eprintln!("{of}: at most {most} at once, of {cap}");
+        assert!(Some(most) <= cap.as_u64());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn caps_hold_at_the_providers_while_leaders_are_killed() {
+    let (mut servers, mut config, mut manifests) = (Vec::new(), String::new(), Vec::new());
+    for i in 0..4 {
+        let faults = Faults {
+            latency: LATENCY,
+            ..Faults::default()
+        };
+        servers.push(FaultServer::start(0, faults).await.unwrap());
+        config += &http(&format!("p{i}"), &servers[i]);
+        let spec = json!({"cluster": format!("c{}", group("cluster", i)), "max_in_flight": 2, "settle": "1s"});
+        let region = json!({"region": format!("r{}", group("region", i))});
+        manifests.extend([
+            with(provider(&format!("p{i}"), "http", spec), region),
+            tenant(&format!("t{i}")),
+        ]);
+    }
+    let review = policy(json!({"rules": {"approvers": {"allow_author": true}}}));
+    manifests.push(with(review, json!({"name": "review"})));
+    let mut rig = Rig::start(&config, &manifests).await;
+    let all = json!({"tenant": 3, "class": 2, "cluster": 2, "region": 3, "total": 4});
+    change_under(&mut rig, &servers, all, size(24, 300), size(2, 30)).await;
+    // Each alone, because one that holds hides another that does not.
+    for of in ["tenant", "class", "cluster", "region", "total"] {
+        change_under(&mut rig, &servers, json!({of: 1}), size(4, 12), size(0, 1)).await;
+    }
+    for server in &servers {
+        assert!(server.most_in_flight() <= 2 && server.violations().is_empty());
+    }
+}
+
+async fn two_providers(bad: Value) -> (FaultServer, FaultServer, Rig, [Value; 2]) {
+    let new = async || FaultServer::start(0, Faults::default()).await.unwrap();
+    let servers = (new().await, new().await);
+    let manifests = [
+        provider("bad", "http", bad),
+        provider("good", "http", Value::Null),
+    ];
+    let config = http("good", &servers.1) + &http("bad", &servers.0) + "read_timeout = '1h'";
+    (
+        servers.0,
+        servers.1,
+        Rig::start(&config, &manifests).await,
+        manifests,
+    )
+}
+
+async fn good_takes(rig: &Rig, version: usize) -> Duration {
+    rig.apply(&jobs("good", 20, version)).await;
+    until("the good provider", None, async || {
+        rig.straggler("&provider=good").await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hung_provider_delays_no_other() {
+    let (bad, _good, rig, _) = two_providers(json!({"max_in_flight": 8})).await;
+    let alone = good_takes(&rig, 1).await;
+    let before = bad.requests();
+    bad.set(Faults {
+        outage: Some(Outage::Hung),
+        ..Faults::default()
+    });
+    rig.apply(&jobs("bad", 20, 1)).await;
+    until("all its slots hang", true, async || {
+        bad.requests() >= before + 7
+    })
+    .await;
+    eprintln!(
+        "20 changes: {alone:.2?} alone, {:.2?} beside a hung provider",
+        good_takes(&rig, 2).await
+    );
+    assert!(bad.jobs().is_empty());
+    bad.set(Faults::default());
+    rig.settled().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/acceptance providers"]
+async fn an_outage_opens_the_breaker_once_and_no_deletion_is_done_early() {
+    let (bad, _good, mut rig, providers) =
+        two_providers(json!({"rate": {"count": 10, "per": "1s", "burst": 1}})).await;
+    rig.apply(&jobs("bad", 40, 1)).await;
+    rig.settled().await;
+    bad.set(Faults {
+        outage: Some(Outage::Down),
+        ..Faults::default()
+    });
+    rig.apply_with(
+        &[&providers[..], &jobs("bad", 30, 2)].concat(),
+        json!({"prune": true, "hold": "1m"}),
+    )
+    .await;
+    until("the breaker", "engaged", async || {
+        rig.provider().await["breaker"].take()
+    })
+    .await;
+    let since = async |rig: &Rig| {
+        rig.get("/v1/queues/sys.provider.bad/brake").await["status"]["since"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    let (began, before, opened) = (Instant::now(), bad.requests(), since(&rig).await);
+    let beside = good_takes(&rig, 1).await;
+    rig.kill_leader().await;
+    sleep(SECOND * size(5, 300)).await;
+    let (calls, seconds) = ((bad.requests() - before) as u64, began.elapsed().as_secs());
+    assert!(
+        calls <= seconds + 1 + 4,
+        "{calls} calls in {seconds} s, with a probe each second and four under way"
+    );
+    assert_eq!(since(&rig).await, opened);
+    assert_eq!(rig.health("bad39").await["sync"], "deleting");
+    bad.set(Faults::default());
+    eprintln!(
+        "{calls} calls in an outage of {seconds} s; 20 changes elsewhere in {beside:.2?}; drained in {:.1?}",
+        rig.settled().await
+    );
+    assert_eq!(
+        Vec::from_iter(bad.jobs().values().map(|job| job["spec"]["v"].clone())),
+        vec![2; 30]
+    );
+    assert_eq!(rig.health("bad39").await["status"], 404);
+    assert!(
+        bad.writes()
+            .windows(20 + 2 + 4)
+            .all(|run| run[25].at - run[0].at >= SECOND * 2),
+        "faster than its rate"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_drift_of_one_tenant_neither_delays_another_nor_shows_its_evidence() {
+    let (count, (server, rig)) = (
+        size(60, 1_000),
+        start("", json!({"scan_every": size("3s", "20s")})).await,
+    );
+    rig.apply(&[jobs("web", count, 1), vec![tenant("b")]].concat())
+        .await;
+    rig.settled().await;
+    let before = server.writes().len();
+    server.set(Faults {
+        latency: SECOND / 5,
+        ..Faults::default()
+    });
+    server.tamper(|job| job["enabled"] = false.into());
+    until("repairs begin", true, async || {
+        server.writes().len() > before
+    })
+    .await;
+    rig.apply(&[with(
+        job("web", "secret", json!({"v": 1})),
+        json!({"name": "b/secret"}),
+    )])
+    .await;
+    let applied = Instant::now();
+    until("its job", true, async || {
+        server.jobs().contains_key("secret")
+    })
+    .await;
+    let writes = server.writes();
+    let sent = writes
+        .iter()
+        .find(|write| write.name == "secret")
+        .unwrap()
+        .at;
+    let ahead = writes
+        .iter()
+        .filter(|write| (applied..sent).contains(&write.at))
+        .count();
+    eprintln!(
+        "beside {count} drifts a change was sent after {:.0?} and {ahead} repairs",
+        sent - applied
+    );
+    assert!(ahead < 24);
+
+    for (tenant, may) in [("default", false), ("b", true)] {
+        let token = rig.token(json!({"token": format!("of-{tenant}"), "roles": ["operator"], "tenants": [tenant], "payloads": true})).await;
+        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        let mut read = String::new();
+        for path in [
+            "audit?",
+            "audit?tenant=b",
+            "audit/chain?",
+            "drift?sync=all",
+            "resources/Schedule%2Fb%2Fsecret/health",
+            "tenants/sys/executions?view=full",
+        ] {
+            let answer = client
+                .get(format!("{}/v1/{path}", rig.cluster.url(0)))
+                .bearer_auth(&token)
+                .send()
+                .await
+                .unwrap();
+            if answer.status().is_success() {
+                read += &answer.text().await.unwrap();
+            }
+        }
+        assert_eq!(read.contains("secret"), may, "{tenant} reads {read}");
+    }
+}

@@ -1,0 +1,200 @@
+//! Moves between a provider and this scheduler, judged by what has really run on either side.
+
+use std::collections::BTreeSet;
+
+use jepsen::fault_server::{Caught, Phase};
+use jiff::Timestamp;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::faults::start;
+use super::postgres::Postgres;
+use super::rig::{Process, Rig, SECOND, SHORT_LEASE, job, provider, until};
+
+/// The runs of the schedule `tick`, by their due times in seconds.
+pub(super) struct Ledger<F> {
+    period: i64,
+    theirs: F,
+    _worker: Process,
+}
+
+impl<F: Fn() -> Vec<i64>> Ledger<F> {
+    pub(super) fn new(rig: &Rig, period: i64, theirs: F) -> Self {
+        let worker = rig
+            .punctual("worker --queue default --quiet --shell --")
+            .arg("echo $PUNCTUAL_NOMINAL_AT >> runs")
+            .spawn();
+        Self {
+            period,
+            theirs,
+            _worker: Process(worker.unwrap(), Signal::SIGKILL),
+        }
+    }
+
+    /// Waits until the next due time has run on the side that is named; all before it must have run exactly once.
+    pub(super) async fn goes_on(&self, rig: &Rig, is_here: bool) {
+        let ours = || {
+            Vec::from_iter(
+                rig.file("runs")
+                    .lines()
+                    .map(|line| line.parse::<Timestamp>().unwrap().as_second()),
+            )
+        };
+        let now = Timestamp::now().as_second();
+        let next = async || {
+            if is_here { ours() } else { (self.theirs)() }
+                .iter()
+                .any(|due| *due > now)
+        };
+        until("the next run", true, next).await;
+        until(
+            "neighbours in the ledger that are not one period apart",
+            None,
+            async || {
+                let mut all = [ours(), (self.theirs)()].concat();
+                all.sort_unstable();
+                all.windows(2)
+                    .find(|pair| pair[1] - pair[0] != self.period)
+                    .map(<[i64]>::to_vec)
+            },
+        )
+        .await;
+        eprintln!(
+            "each due time once: {} here, {} there",
+            ours().len(),
+            (self.theirs)().len()
+        );
+    }
+
+    /// Kills the worker in each step, and keeps it away over a due time while neither side is enabled. `trap` catches the
+    /// read with which every attempt begins.
+    async fn crash_through(
+        &self,
+        rig: &mut Rig,
+        target: Value,
+        undoes: bool,
+        trap: impl Fn() -> oneshot::Receiver<Caught>,
+    ) {
+        let (mut next, mut crashed) = (trap(), BTreeSet::new());
+        rig.apply_with(&[target], json!({"unpin": true})).await;
+        loop {
+            let _held = tokio::select! {
+                held = next => held,
+                _ = rig.settled() => break,
+            };
+            next = trap();
+            let operation = rig.health("tick").await["operation"].take();
+            let step = &operation["steps"]
+                [usize::try_from(operation["step"].as_u64().unwrap()).unwrap() - 1];
+            if crashed.insert(format!("{} {step}", operation["purpose"])) {
+                rig.worker = None;
+                if step == "enable_target" {
+                    sleep(
+                        SECOND
+                            * u32::try_from(
+                                self.period - Timestamp::now().as_second() % self.period,
+                            )
+                            .unwrap(),
+                    )
+                    .await;
+                } else if step == "soak" && undoes {
+                    rig.steer("tick", "undo").await;
+                }
+                rig.start_worker();
+            }
+        }
+        assert_eq!(crashed.len(), if undoes { 8 } else { 6 }, "{crashed:?}");
+    }
+}
+
+pub(super) fn native(cron: &str) -> Value {
+    json!({"kind": "Schedule", "name": "default/tick", "spec": {"rule": {"cron": cron}}})
+}
+
+async fn over_http(crashes: bool) {
+    const CRON: &str = "*/1 * * * * *";
+    let (server, mut rig) = start(
+        if crashes { SHORT_LEASE } else { "" },
+        json!({"soak": "0s"}),
+    )
+    .await;
+    let ledger = Ledger::new(&rig, 1, || {
+        server.runs().iter().map(|(_, due)| due / 1_000).collect()
+    });
+    let there = job("web", "tick", json!({"cron": CRON}));
+    rig.apply(std::slice::from_ref(&there)).await;
+    rig.settled().await;
+    ledger.goes_on(&rig, false).await;
+    for (target, is_here) in [(native(CRON), true), (there, false)] {
+        if crashes {
+            ledger
+                .crash_through(&mut rig, target.clone(), true, || server.trap(Phase::Read))
+                .await;
+            ledger.goes_on(&rig, !is_here).await;
+            ledger
+                .crash_through(&mut rig, target, false, || server.trap(Phase::Read))
+                .await;
+        } else {
+            rig.apply(&[target]).await;
+            rig.settled().await;
+        }
+        ledger.goes_on(&rig, is_here).await;
+        assert_eq!(server.jobs().is_empty(), is_here);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_of_every_second_moves_here_and_back_and_runs_each_time_once() {
+    over_http(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/acceptance providers"]
+async fn moves_and_their_undos_survive_a_crash_in_every_step() {
+    over_http(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "scripts/acceptance providers"]
+async fn a_move_from_pg_cron_survives_lost_commits_crashes_and_an_undo() {
+    const CRON: &str = "* * * * *";
+    let Some(postgres) = Postgres::start().await else {
+        return;
+    };
+    let mut rig = Rig::start(
+        &(postgres.config("") + SHORT_LEASE),
+        &[provider("pg", "pg_cron", Value::Null)],
+    )
+    .await;
+    postgres.sql("create table runs (due bigint); grant insert on runs to punctual");
+    let ledger = Ledger::new(&rig, 60, || {
+        postgres
+            .sql("table runs")
+            .lines()
+            .map(|due| due.parse().unwrap())
+            .collect()
+    });
+    let sql = "insert into public.runs select extract(epoch from date_trunc('minute', now()))";
+    rig.apply(&[job("pg", "tick", json!({"cron": CRON, "sql": sql}))])
+        .await;
+    rig.settled().await;
+    ledger.goes_on(&rig, false).await;
+    for undoes in [true, false] {
+        postgres.lose_commits(3);
+        ledger
+            .crash_through(&mut rig, native(CRON), undoes, || {
+                postgres.trap("with scheduled")
+            })
+            .await;
+        ledger.goes_on(&rig, !undoes).await;
+        assert_eq!(
+            (
+                postgres.commits_to_lose(),
+                postgres.sql("select count(*) from cron.job")
+            ),
+            (0, u8::from(undoes).to_string())
+        );
+    }
+}

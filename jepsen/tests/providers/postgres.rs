@@ -1,0 +1,163 @@
+//! A private PostgreSQL with pg_cron, behind a proxy that loses COMMITs and holds statements.
+
+use std::collections::VecDeque;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+use jepsen::fault_server::Caught;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use super::rig::Process;
+
+#[derive(Clone, Copy)]
+struct Cut {
+    /// The COMMIT reaches the server. Its answer never reaches the client.
+    arrives: bool,
+    /// No connection is closed.
+    hangs: bool,
+}
+
+#[derive(Default)]
+struct Plot {
+    cuts: VecDeque<Cut>,
+    trap: Option<(&'static str, oneshot::Sender<Caught>)>,
+}
+
+pub(super) struct Postgres {
+    _process: Process,
+    _proxy: JoinSet<()>,
+    pub dir: tempfile::TempDir,
+    port: u16,
+    proxy_port: u16,
+    plot: Arc<Mutex<Plot>>,
+}
+
+async fn relay(mut client: TcpStream, port: u16, plot: Arc<Mutex<Plot>>) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    loop {
+        let asked = tokio::select! {
+            read = client.read(&mut up) => &up[..read?],
+            read = server.read(&mut down) => match read? {
+                0 => return Ok(()),
+                length => {
+                    client.write_all(&down[..length]).await?;
+                    continue;
+                }
+            },
+        };
+        if asked.is_empty() {
+            return Ok(());
+        }
+        let text = String::from_utf8_lossy(asked);
+        let trap = plot
+            .lock()
+            .unwrap()
+            .trap
+            .take_if(|(words, _)| text.contains(*words));
+        if let Some((_, hunter)) = trap {
+            let (caught, released) = oneshot::channel();
+            drop(hunter.send(caught));
+            let _dropped = released.await;
+        }
+        let cut = text
+            .contains("commit;")
+            .then(|| plot.lock().unwrap().cuts.pop_front())
+            .flatten();
+        if cut.is_none_or(|cut| cut.arrives) {
+            server.write_all(asked).await?;
+        }
+        let Some(cut) = cut else { continue };
+        if cut.arrives {
+            server.read_u8().await?;
+        }
+        if cut.hangs {
+            std::future::pending::<()>().await;
+        }
+        return Ok(());
+    }
+}
+
+impl Postgres {
+    /// `None`: skipped.
+    pub(super) async fn start() -> Option<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy_port = listener.local_addr().unwrap().port();
+        // Below the ports that the kernel hands out: seconds pass until PostgreSQL binds it.
+        let port = (10_000 + proxy_port % 20_000..32_000)
+            .find(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok())
+            .unwrap();
+        let (dir, plot, mut proxy) = (tempfile::tempdir().unwrap(), Arc::default(), JoinSet::new());
+        let process = Process::real("postgres", dir.path(), Some(port)).await?;
+        let shared = Arc::clone(&plot);
+        proxy.spawn(async move {
+            let mut relays = JoinSet::new();
+            while let Ok((client, _)) = listener.accept().await {
+                relays.spawn(relay(client, port, Arc::clone(&shared)));
+            }
+        });
+        Some(Self {
+            _process: process,
+            _proxy: proxy,
+            dir,
+            port,
+            proxy_port,
+            plot,
+        })
+    }
+
+    /// The worker's table for the provider `pg`; `more` goes into its connection string.
+    pub(super) fn config(&self, more: &str) -> String {
+        let connection = format!(
+            "host=127.0.0.1 port={} dbname=postgres user=punctual {more}",
+            self.proxy_port
+        );
+        format!(
+            "[pg]\ntype = 'pg_cron'\nconnection = '{connection}'\npsql = '{}/psql'\n",
+            self.dir.path().display()
+        )
+    }
+
+    /// As the superuser, and not through the proxy.
+    pub(super) fn sql(&self, statements: &str) -> String {
+        let connection = format!("host=127.0.0.1 port={} user=postgres", self.port);
+        let out = Command::new(self.dir.path().join("psql"))
+            .args(["-XqAt", &connection, "-c", statements])
+            .output()
+            .unwrap();
+        assert!(
+            out.status.success(),
+            "{}",
+            String::from_utf8_lossy(&out.stderr)
+        );
+        String::from_utf8_lossy(&out.stdout).trim().into()
+    }
+
+    /// In turn: after it has arrived and before, with a closed connection and with silence.
+    pub(super) fn lose_commits(&self, count: usize) {
+        self.plot
+            .lock()
+            .unwrap()
+            .cuts
+            .extend((0..count).map(|i| Cut {
+                arrives: i % 2 == 0,
+                hangs: i % 4 >= 2,
+            }));
+    }
+
+    pub(super) fn commits_to_lose(&self) -> usize {
+        self.plot.lock().unwrap().cuts.len()
+    }
+
+    /// Holds the next statement with these words.
+    pub(super) fn trap(&self, words: &'static str) -> oneshot::Receiver<Caught> {
+        let (sender, caught) = oneshot::channel();
+        self.plot.lock().unwrap().trap = Some((words, sender));
+        caught
+    }
+}

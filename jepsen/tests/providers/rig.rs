@@ -1,0 +1,360 @@
+//! A cluster with the worker of its providers, and what the stories ask of it.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use jepsen::cluster::{Cluster, command};
+use jepsen::fault_server::{Caught, FaultServer};
+use jepsen::http::Api;
+use jepsen::wait::WIDE;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use reqwest::Method;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+/// For stories in which the worker dies. Others keep the default, which a loaded machine can renew.
+pub(super) const SHORT_LEASE: &str = "lease = '3s'";
+const PATIENCE: Duration = Duration::from_secs(900);
+
+pub(super) fn size<T>(small: T, full: T) -> T {
+    if std::env::var_os("FULL_SIZE").is_some() {
+        full
+    } else {
+        small
+    }
+}
+
+/// Polls until `look` gives `wanted`; answers how long that took.
+pub(super) async fn until<T: PartialEq<W> + std::fmt::Debug, W: std::fmt::Debug>(
+    what: &str,
+    wanted: W,
+    look: impl AsyncFn() -> T,
+) -> Duration {
+    let began = Instant::now();
+    loop {
+        let seen = look().await;
+        if seen == wanted {
+            return began.elapsed();
+        }
+        assert!(
+            began.elapsed() < size(WIDE * 2, PATIENCE),
+            "{what}: {seen:?} instead of {wanted:?}"
+        );
+        sleep((began.elapsed() / 20).clamp(SECOND / 20, SECOND)).await;
+    }
+}
+
+pub(super) async fn caught(trap: oneshot::Receiver<Caught>) -> Caught {
+    timeout(PATIENCE, trap)
+        .await
+        .expect("a request runs into the trap")
+        .unwrap()
+}
+
+pub(super) fn with(mut object: Value, more: Value) -> Value {
+    if let Value::Object(more) = more {
+        object.as_object_mut().unwrap().extend(more);
+    }
+    object
+}
+
+pub(super) fn provider(name: &str, kind: &str, more: Value) -> Value {
+    let spec = json!({
+        "type": kind, "scan_every": "1h", "settle": "500ms", "send_deadline": "3s", "soak": "1s",
+        "breaker": {"probe_every": "1s", "ramp": "1s"},
+    });
+    json!({"kind": "Provider", "name": name, "spec": with(spec, more)})
+}
+
+/// A schedule of the tenant `default`, with the same name at its provider.
+pub(super) fn job(provider: &str, name: &str, spec: Value) -> Value {
+    let mut job = json!({"kind": "Schedule", "name": format!("default/{name}"), "provider": provider, "external_name": name});
+    job["spec"] = spec;
+    job
+}
+
+/// Named after their provider: `web0`, `web1`, …
+pub(super) fn jobs(provider: &str, count: usize, version: usize) -> Vec<Value> {
+    (0..count)
+        .map(|i| job(provider, &format!("{provider}{i}"), json!({"v": version})))
+        .collect()
+}
+
+pub(super) fn policy(spec: Value) -> Value {
+    json!({"kind": "Policy", "name": "rules", "spec": with(json!({"scope": {"kinds": ["Schedule"]}}), spec)})
+}
+
+/// A table of the worker's configuration.
+pub(super) fn http(name: &str, server: &FaultServer) -> String {
+    format!("[{name}]\ntype = 'http'\nurl = '{}'\n", server.url())
+}
+
+/// Gets its signal when it is dropped.
+pub(super) struct Process(pub Child, pub Signal);
+
+impl Process {
+    pub(super) fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.0.id().try_into().unwrap()), signal).unwrap();
+    }
+
+    /// Lets it finish what it holds.
+    pub(super) fn drain(mut self) {
+        self.1 = Signal::SIGTERM;
+    }
+
+    /// `scripts/dev-provider`; `None`: it has said why this machine cannot run it.
+    pub(super) async fn real(what: &str, dir: &Path, port: Option<u16>) -> Option<Self> {
+        let child = Command::new("../scripts/dev-provider")
+            .arg(what)
+            .arg(dir)
+            .args(port.map(|port| port.to_string()))
+            .spawn();
+        let (mut process, began) = (Self(child.unwrap(), Signal::SIGTERM), Instant::now());
+        while !dir.join("ready").exists() {
+            if let Some(status) = process.0.try_wait().unwrap() {
+                assert_eq!(status.code(), Some(77), "{what} does not start");
+                return None;
+            }
+            assert!(began.elapsed() < PATIENCE, "{what} does not get ready");
+            sleep(SECOND / 20).await;
+        }
+        Some(process)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if self.0.try_wait().unwrap().is_none() {
+            self.signal(self.1);
+            self.0.wait().unwrap();
+        }
+    }
+}
+
+pub(super) struct Rig {
+    /// Dropping it is a crash.
+    pub worker: Option<Process>,
+    pub cluster: Cluster,
+    pub api: Api,
+    worker_token: String,
+}
+
+impl Drop for Rig {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = self.file("worker.log");
+            let skipped = log.lines().count().saturating_sub(15);
+            log.lines()
+                .skip(skipped)
+                .for_each(|line| eprintln!("{line}"));
+            let audit = self
+                .punctual("--timeout 2s audit list --limit 15")
+                .output()
+                .unwrap();
+            eprintln!("{}", String::from_utf8_lossy(&audit.stdout));
+        }
+    }
+}
+
+impl Rig {
+    pub(super) async fn start(config: &str, manifests: &[Value]) -> Self {
+        let cluster = Cluster::start(3, "").await.unwrap();
+        fs::write(cluster.dir().join("providers.toml"), config).unwrap();
+        let mut rig = Self {
+            worker: None,
+            api: cluster.api().unwrap(),
+            cluster,
+            worker_token: String::new(),
+        };
+        let level = async || rig.get("/v1/cluster").await["feature_level"].as_u64() >= Some(2);
+        until("the feature level of plans", true, level).await;
+        rig.apply(manifests).await;
+        rig.worker_token = rig.token(json!({"token": "provider", "roles": ["worker"], "tenants": ["sys"], "queues": ["sys.provider.*"]})).await;
+        rig.start_worker();
+        rig
+    }
+
+    pub(super) async fn token(&self, rights: Value) -> String {
+        self.post("/v1/tokens", rights).await["secret"]
+            .as_str()
+            .unwrap()
+            .into()
+    }
+
+    pub(super) fn file(&self, name: &str) -> String {
+        fs::read_to_string(self.cluster.dir().join(name)).unwrap_or_default()
+    }
+
+    pub(super) fn punctual(&self, words: &str) -> Command {
+        let urls: Vec<_> = (0..self.cluster.size())
+            .map(|node| self.cluster.url(node))
+            .collect();
+        let mut command = command();
+        command
+            .args(words.split(' '))
+            .env("PUNCTUAL_SERVER", urls.join(","))
+            .current_dir(self.cluster.dir());
+        command
+    }
+
+    pub(super) fn run_worker(&mut self, command: &mut Command) {
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.cluster.dir().join("worker.log"));
+        let child = command
+            .env("PUNCTUAL_TOKEN", &self.worker_token)
+            .stderr(log.unwrap())
+            .spawn();
+        self.worker = Some(Process(child.unwrap(), Signal::SIGKILL));
+    }
+
+    pub(super) fn start_worker(&mut self) {
+        self.run_worker(&mut self.punctual("provider run --config providers.toml"));
+    }
+
+    pub(super) async fn kill_leader(&mut self) {
+        let leader = self.cluster.leader(WIDE).await.unwrap();
+        self.cluster.kill(leader);
+        self.cluster.spawn(leader).unwrap();
+    }
+
+    pub(super) async fn get(&self, path: &str) -> Value {
+        self.api
+            .retry(Method::GET, path, None, WIDE)
+            .await
+            .unwrap()
+            .body
+    }
+
+    pub(super) async fn post(&self, path: &str, body: Value) -> Value {
+        self.api
+            .retry(Method::POST, path, Some(&body), WIDE)
+            .await
+            .unwrap()
+            .success()
+            .expect(path)
+    }
+
+    /// Of every page; `path` has a query.
+    pub(super) async fn items(&self, path: &str) -> Vec<Value> {
+        let (mut all, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let page = self.get(&format!("{path}&page_size=1000{cursor}")).await;
+            all.extend_from_slice(
+                page["items"]
+                    .as_array()
+                    .unwrap_or_else(|| panic!("{path}: {page}")),
+            );
+            match page["next_cursor"].as_str() {
+                Some(next) => cursor = format!("&cursor={next}"),
+                None => return all,
+            }
+        }
+    }
+
+    pub(super) async fn plan(&self, manifests: &[Value], flags: Value) -> Value {
+        self.post(
+            "/v1/plans",
+            with(json!({"collection": "c", "manifests": manifests}), flags),
+        )
+        .await
+    }
+
+    pub(super) async fn decide(&self, verb: &str, plan: &Value) {
+        let path = format!("/v1/plans/{}:{verb}", plan["plan_hash"].as_str().unwrap());
+        while self
+            .post(&path, json!({"plan_hash": plan["plan_hash"]}))
+            .await["status"]
+            == "applying"
+        {}
+    }
+
+    pub(super) async fn apply_with(&self, manifests: &[Value], flags: Value) {
+        self.decide("apply", &self.plan(manifests, flags).await)
+            .await;
+    }
+
+    pub(super) async fn apply(&self, manifests: &[Value]) {
+        self.apply_with(manifests, Value::Null).await;
+    }
+
+    pub(super) async fn health(&self, name: &str) -> Value {
+        self.get(&format!("/v1/resources/Schedule%2Fdefault%2F{name}/health"))
+            .await
+    }
+
+    /// Waits for a member of a resource's health.
+    pub(super) async fn shows(&self, name: &str, pointer: &str, wanted: &str) -> Duration {
+        until(&format!("{pointer} of {name}"), wanted, async || {
+            self.health(name)
+                .await
+                .pointer(pointer)
+                .cloned()
+                .unwrap_or_default()
+        })
+        .await
+    }
+
+    pub(super) async fn steer(&self, name: &str, action: &str) {
+        self.post(
+            &format!("/v1/resources/Schedule%2Fdefault%2F{name}:steer"),
+            json!({"action": action}),
+        )
+        .await;
+    }
+
+    /// A resource that is not in sync.
+    pub(super) async fn straggler(&self, filter: &str) -> Option<String> {
+        let page = self.get(&format!("/v1/drift?page_size=1{filter}")).await;
+        (page["items"] != json!([]) || !page["next_cursor"].is_null()).then(|| page.to_string())
+    }
+
+    pub(super) async fn settled(&self) -> Duration {
+        until("everything is in sync", None, async || {
+            self.straggler("").await
+        })
+        .await
+    }
+
+    /// The first provider by name.
+    pub(super) async fn provider(&self) -> Value {
+        self.get("/v1/providers").await["items"][0].take()
+    }
+
+    /// How many audit records of steps hold `words`, each read as `action name: reason`.
+    pub(super) async fn evidence(&self, words: &str) -> usize {
+        let line = |record: &Value| {
+            let [action, id, reason] =
+                ["action", "id", "reason"].map(|key| record[key].as_str().unwrap_or_default());
+            format!("{action} {}: {reason}", id.rsplit('/').next().unwrap())
+        };
+        self.items("/v1/audit?object=step")
+            .await
+            .iter()
+            .filter(|record| line(record).contains(words))
+            .count()
+    }
+
+    /// Stops the worker at `trap` with one version of a job, and lets another write the next. Then the request of the
+    /// first goes on; the first itself is still stopped.
+    pub(super) async fn overtake(
+        &mut self,
+        trap: oneshot::Receiver<Caught>,
+        [second, third]: [Value; 2],
+    ) -> Process {
+        self.apply(&[second]).await;
+        let _held = caught(trap).await;
+        let late = self.worker.take().unwrap();
+        late.signal(Signal::SIGSTOP);
+        self.apply(&[third]).await;
+        self.start_worker();
+        self.settled().await;
+        late
+    }
+}

@@ -1,0 +1,297 @@
+//! `punctual provider test`: leads one job through its life at somebody's provider, with repeated and late calls.
+//!
+//! Callers: `cli::provide`. It plays the server, and judges by what the worker observes afterwards. The cases build on each other.
+
+use std::time::Duration;
+
+use clap::Args;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use super::messages::{done, items, problem, reports, result};
+use super::server::{self, Answer, Request};
+use crate::cli::{exit::Code, failure::Failure, output::Output};
+use punctual_wire::{Lease, ScanReport, StepReport, system};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const OWNER: &str = "conformance";
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Your program is started with PUNCTUAL_SERVER in its environment, and serves one provider of any name. One job,
+punctual-test-…, is created, enabled and deleted there: give it harmless work.")]
+pub(in crate::cli) struct Test {
+    /// A definition that the provider takes.
+    #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 1 1 *"}"#)]
+    spec: Value,
+    /// Members that the second version has instead.
+    #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 2 1 *"}"#)]
+    edit: Value,
+    /// The worker program and its arguments.
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<String>,
+}
+
+fn object(text: &str) -> Result<Value, serde_json::Error> {
+    serde_json::from_str(text).map(Value::Object)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Absent,
+    First,
+    Edited,
+    Disabled,
+}
+
+/// What the server asks for. The numbers are fences.
+#[derive(Clone, Copy)]
+enum Ask {
+    Observe,
+    Scan,
+    Write(State, u64),
+    LoseAnswer(State, u64),
+    PermitLate(State, u64),
+}
+
+#[rustfmt::skip]
+const CASES: &[(&str, Ask, &str)] = &[
+    ("absent", Ask::Observe, "a job that is not there is reported as absent"),
+    ("create", Ask::Write(State::Disabled, 8), "a job can be created disabled"),
+    ("scan", Ask::Scan, "a scan lists it"),
+    ("enable", Ask::Write(State::First, 9), "it is read back as it was written, with owner and fence"),
+    ("repeat", Ask::Write(State::First, 9), "the same call may come twice"),
+    ("edit", Ask::Write(State::Edited, 10), "a higher fence replaces it"),
+    ("old-put", Ask::Write(State::First, 9), "a lower fence is superseded"),
+    ("old-delete", Ask::Write(State::Absent, 7), "also that of a deletion"),
+    ("deadline", Ask::PermitLate(State::First, 11), "nothing is sent after deadline_ms"),
+    ("lost-answer", Ask::LoseAnswer(State::Disabled, 12), "a report without an answer is repeated"),
+    ("delete", Ask::Write(State::Absent, 1 << 40), "it is deleted; a fence has 64 bits"),
+    ("delete-again", Ask::Write(State::Absent, 1 << 40), "deleting what is absent succeeds"),
+    ("tombstone", Ask::Write(State::Edited, 10), "the fence outlives the job"),
+    ("scan-gone", Ask::Scan, "a scan no longer lists it"),
+];
+
+struct Play<'a> {
+    args: &'a Test,
+    requests: mpsc::Receiver<Request>,
+    id: String,
+    lease: Lease,
+    /// What the provider should hold.
+    state: State,
+    fence: u64,
+}
+
+pub(in crate::cli) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
+    let mut tasks = JoinSet::new();
+    let (sender, requests) = mpsc::channel(64);
+    let url = server::serve(0, sender, &mut tasks)
+        .await
+        .map_err(|e| Failure::other(format!("no port on loopback: {e}")))?;
+    let mut worker =
+        super::play::start(&args.command, &url, !output.is_json()).map_err(Failure::usage)?;
+    let group = worker.id().and_then(|id| i32::try_from(id).ok());
+    let id = format!("{:.16}", punctual_client::random_id());
+    let mut play = Play {
+        args,
+        requests,
+        id,
+        lease: Lease::default(),
+        state: State::Absent,
+        fence: 0,
+    };
+    let mut code = Code::Ok;
+    for (name, ask, expected) in CASES {
+        let result = tokio::select! {
+            result = play.case(*ask) => result,
+            _ = worker.wait() => Err("the worker has exited".into()),
+            () = tokio::time::sleep(PATIENCE) => Err(format!("no claim or report came within {PATIENCE:?}")),
+        };
+        super::tell(name, expected, &result, output);
+        if result.is_err() {
+            output.note(&format!(
+                "the other cases build on this one; the job {} may be left over",
+                play.name()
+            ));
+            code = Code::Failed;
+            break;
+        }
+    }
+    if let Some(group) = group {
+        let _gone = killpg(Pid::from_raw(group), Signal::SIGKILL);
+    }
+    Ok(code)
+}
+
+fn reply(request: Request, answer: Answer) {
+    // A worker that has hung up fails the next wait.
+    let _gone = request.answer.send(answer);
+}
+
+impl Play<'_> {
+    fn name(&self) -> String {
+        format!("punctual-test-{}", self.id)
+    }
+
+    fn job(&self, state: State, fence: u64) -> Value {
+        let spec = match state {
+            State::Absent => Value::Null,
+            State::Edited => result(&self.args.spec, self.args.edit.clone()),
+            State::First | State::Disabled => self.args.spec.clone(),
+        };
+        let enabled = matches!(state, State::First | State::Edited);
+        json!({"name": self.name(), "spec": spec, "enabled": enabled, "owner": OWNER, "fence": fence})
+    }
+
+    /// The next request whose path ends so. Other claims and renewals are answered meanwhile.
+    async fn next(&mut self, ending: &str) -> Result<Request, String> {
+        while let Some(request) = self.requests.recv().await {
+            if let Some((action, _)) = reports(&request).first() {
+                return Err(format!(
+                    "it sent {action:?} for the lease, which only the report may end"
+                ));
+            }
+            let answer = match request.path.rsplit(':').next() {
+                _ if request.path.ends_with(ending) => return Ok(request),
+                Some("claim") => done(
+                    Duration::from_millis(50),
+                    json!({"leases": [], "drain": false, "poll_after_ms": 0}),
+                ),
+                Some("renew") => {
+                    let renewed =
+                        |item| result(item, json!({"status": "ok", "expires_in_ms": 600_000}));
+                    let results: Vec<_> =
+                        items(&request, "leases").into_iter().map(renewed).collect();
+                    done(Duration::ZERO, json!({"results": results}))
+                }
+                Some("report") => {
+                    return Err(format!("it called {} instead of …{ending}", request.path));
+                }
+                _ => problem(404, "not_found"),
+            };
+            reply(request, answer);
+        }
+        Err("the test's server has stopped".into())
+    }
+
+    async fn grant(&mut self, kind: &str) -> Result<(), String> {
+        let claim = self.next(":claim").await?;
+        let queue = claim.body["queues"][0]
+            .as_str()
+            .or(claim.path.split('/').nth(3))
+            .unwrap_or_default();
+        let number = self.lease.fencing_token + 1;
+        let payload = json!({"resource": "Schedule/default/test", "name": self.name()});
+        self.lease = Lease {
+            execution_id: format!("step-{number}"),
+            attempt: 1,
+            fencing_token: number,
+            queue: queue.into(),
+            kind: kind.into(),
+            payload: punctual_wire::Json::from_value(&payload).unwrap_or_default(),
+            lease_ms: 600_000,
+            expires_in_ms: 600_000,
+            ..Lease::default()
+        };
+        reply(
+            claim,
+            done(
+                Duration::ZERO,
+                json!({"leases": [self.lease], "drain": false, "poll_after_ms": 0}),
+            ),
+        );
+        Ok(())
+    }
+
+    /// The next report, if it has the form `T` and shows the job as it should be.
+    async fn report<T: serde::de::DeserializeOwned>(
+        &mut self,
+        of: &str,
+    ) -> Result<Request, String> {
+        let request = self
+            .next(&format!("/{}/{of}:report", self.lease.queue))
+            .await?;
+        let body = &request.body;
+        serde_json::from_str::<T>(&body.to_string())
+            .map_err(|e| format!("the report cannot be read: {e}"))?;
+        if body["lease"] != json!(self.lease.reference()) || !body["worker_id"].is_string() {
+            return Err("the report needs worker_id, and lease with execution_id, attempt and fencing_token".into());
+        }
+        let listed = items(&request, "jobs")
+            .into_iter()
+            .find(|job| job["name"] == self.name());
+        let (found, wanted) = (
+            listed.unwrap_or(&body["job"]),
+            self.job(self.state, self.fence),
+        );
+        let (is_right, wanted) = match self.state {
+            State::Absent => (
+                found.is_null() && (body["absent"] == true || body["jobs"].is_array()),
+                "no job".into(),
+            ),
+            _ => (
+                found.is_object()
+                    && result(found, wanted.clone()) == *found
+                    && found["problem"].is_null(),
+                wanted.to_string(),
+            ),
+        };
+        if !is_right || !body["error"].is_null() {
+            return Err(format!(
+                "expected {wanted}; it reported {:.1000}",
+                listed.unwrap_or(body).to_string()
+            ));
+        }
+        Ok(request)
+    }
+
+    async fn case(&mut self, ask: Ask) -> Result<(), String> {
+        if let Ask::Scan = ask {
+            self.grant(system::SCAN).await?;
+            reply(
+                self.report::<ScanReport>("scans").await?,
+                done(Duration::ZERO, json!({"complete": true, "suspects": 0})),
+            );
+            return Ok(());
+        }
+        self.grant(system::STEP).await?;
+        if let Ask::LoseAnswer(..) = ask {
+            reply(self.report::<StepReport>("steps").await?, Answer::HangUp);
+        }
+        let mut report = self.report::<StepReport>("steps").await?;
+        if let Ask::Write(state, fence)
+        | Ask::LoseAnswer(state, fence)
+        | Ask::PermitLate(state, fence) = ask
+        {
+            let (outcome, after_ms, deadline_ms) = match ask {
+                Ask::PermitLate(..) => ("throttled", 400, 300),
+                _ if fence < self.fence => ("superseded", 0, 30_000),
+                _ => {
+                    (self.state, self.fence) = (state, fence);
+                    ("applied", 0, 30_000)
+                }
+            };
+            let token = format!("{}{fence:016x}", self.id);
+            let more = json!({"delete": state == State::Absent, "version": 1, "token": token, "deadline_ms": deadline_ms});
+            reply(
+                report,
+                done(
+                    Duration::from_millis(after_ms),
+                    json!({"send": result(&self.job(state, fence), more)}),
+                ),
+            );
+            report = self.report::<StepReport>("steps").await?;
+            if report.body["sent"]["outcome"] != outcome {
+                return Err(format!(
+                    "expected the outcome {outcome}; it reported {}",
+                    report.body["sent"]
+                ));
+            }
+        }
+        reply(report, done(Duration::ZERO, json!({"send": null})));
+        Ok(())
+    }
+}

@@ -1,0 +1,59 @@
+//! `punctual provider`: runs the built-in providers, and tests those of others.
+//!
+//! Callers: `cli`. The work is that of `provider` and `conformance::provider`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+
+use super::args::Connection;
+use super::conformance::provider::{self as kit, Test};
+use super::exit::Code;
+use super::failure::Failure;
+use super::output::Output;
+use punctual_client::worker;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Carry out steps and scans at pg_cron, in /etc/cron.d or over HTTP. See docs/providers.md.
+    Run {
+        /// TOML with one table for each provider.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Check that a provider of your own keeps the contract; needs no server.
+    Test(Test),
+}
+
+pub(super) async fn run(
+    verb: Verb,
+    connection: &Connection,
+    output: &Output,
+) -> Result<Code, Failure> {
+    match verb {
+        Verb::Run { config } => serve(&config, connection, output).await,
+        Verb::Test(test) => kit::run(&test, output).await,
+    }
+}
+
+async fn serve(config: &Path, connection: &Connection, output: &Output) -> Result<Code, Failure> {
+    let text = std::fs::read_to_string(config).map_err(|e| format!("cannot be read: {e}"));
+    let providers = text.and_then(|text| crate::provider::read(&text));
+    let providers =
+        providers.map_err(|why| Failure::usage(format!("{}: {why}", config.display())))?;
+    super::logging::to_stderr("info", crate::config::LogFormat::Text)?;
+    let client = connection.client()?;
+    let (shutdown, drain) = worker::shutdown();
+    let signals = super::worker::on_signals(shutdown.clone(), true, output.for_worker())?;
+    let serving = providers.into_iter().map(|provider| async {
+        // A process that serves only some of its providers would look healthy.
+        provider
+            .serve(client.clone(), drain.clone())
+            .await
+            .inspect_err(|_| shutdown.drain())
+    });
+    let ended = futures::future::join_all(serving).await;
+    signals.abort();
+    ended.into_iter().collect::<Result<(), _>>()?;
+    Ok(Code::Ok)
+}

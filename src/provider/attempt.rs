@@ -1,0 +1,142 @@
+//! One lease: a scan, or one attempt at a step (observe, ask, write once, observe, report).
+//!
+//! Callers: the worker loop. Invariant: the server's answer to a report ends the lease; without one the lease is given back.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{JOBS_MAX, Provider, excerpt, sent};
+use punctual_client::worker::{Handler, Outcome, Work};
+use punctual_client::{Client, Error};
+use punctual_wire::{
+    Lease, Mutation, ProviderJob, ScanReport, SendOutcome, SendResult, StepPayload, StepReport,
+    system,
+};
+
+/// A scan has many pages: it may take as long as so many single reads.
+const READS_IN_A_SCAN: u32 = 6;
+
+pub(super) struct Attempts {
+    pub provider: Provider,
+    pub client: Client,
+}
+
+impl Handler for Attempts {
+    const ENDS_LEASE: bool = true;
+
+    async fn run(&self, work: Work) -> Outcome {
+        let lease = work.lease();
+        let done = match (lease.kind.as_str(), work.payload::<StepPayload>()) {
+            (system::SCAN, _) => self.scan(lease).await,
+            (system::STEP, Ok(step)) => self.step(lease, &step.name).await,
+            _ => return Outcome::fail_for_good("Payload", "this is neither a step nor a scan"),
+        };
+        let Err(error) = done else {
+            return Outcome::success();
+        };
+        tracing::warn!(provider = self.provider.name, %error, "the server did not take the report");
+        Outcome::Release {
+            delay: Duration::from_secs(if error.is_transient() { 1 } else { 30 }),
+            reason: error.to_string(),
+        }
+    }
+}
+
+impl Attempts {
+    async fn read(&self, name: Option<&str>) -> Result<Vec<ProviderJob>, String> {
+        let limit = self.provider.read_timeout * name.map_or(READS_IN_A_SCAN, |_| 1);
+        let error = match timeout(limit, self.provider.adapter.read(name)).await {
+            Ok(Ok(jobs)) if jobs.len() <= JOBS_MAX => return Ok(jobs),
+            Ok(Ok(_)) => {
+                format!("it has more than {JOBS_MAX} jobs; split it into several providers")
+            }
+            Ok(Err(error)) => excerpt(&error),
+            Err(_) => {
+                format!("no answer within {limit:?}; check the provider, or raise read_timeout")
+            }
+        };
+        tracing::warn!(
+            provider = self.provider.name,
+            error,
+            "the provider cannot be read"
+        );
+        Err(error)
+    }
+
+    async fn scan(&self, lease: &Lease) -> Result<(), Error> {
+        let report = |read: Result<Vec<ProviderJob>, String>| async move {
+            let report = ScanReport {
+                worker_id: self.provider.settings.worker_id.clone(),
+                lease: lease.reference(),
+                error: read.as_ref().err().cloned(),
+                jobs: read.ok(),
+            };
+            self.client
+                .report_scan(&lease.queue, &report)
+                .await
+                .map(drop)
+        };
+        match report(self.read(None).await).await {
+            // Operators look at the provider's health, not at this process's log.
+            Err(error) if !error.is_transient() => {
+                report(Err(excerpt(&format!(
+                    "the server refuses the list: {error}"
+                ))))
+                .await
+            }
+            done => done,
+        }
+    }
+
+    async fn observe(&self, lease: &Lease, name: &str, sent: Option<SendResult>) -> StepReport {
+        let read = self.read(Some(name)).await;
+        StepReport {
+            worker_id: self.provider.settings.worker_id.clone(),
+            lease: lease.reference(),
+            absent: read.as_ref().is_ok_and(Vec::is_empty).then_some(true),
+            error: read.as_ref().err().cloned(),
+            job: read.unwrap_or_default().pop(),
+            sent,
+            adapter_version: Some(self.provider.adapter.version().into()),
+        }
+    }
+
+    async fn step(&self, lease: &Lease, name: &str) -> Result<(), Error> {
+        let before = self.observe(lease, name, None).await;
+        let asked = Instant::now();
+        let Some(call) = self
+            .client
+            .report_step(&lease.queue, &before)
+            .await?
+            .value
+            .send
+        else {
+            return Ok(());
+        };
+        let result = self
+            .write(&call, asked + Duration::from_millis(call.deadline_ms))
+            .await;
+        tracing::info!(
+            provider = self.provider.name, job = name, version = call.version, outcome = ?result.outcome, detail = result.detail,
+            "{}", if call.delete { "delete" } else if call.enabled { "put" } else { "put, disabled" }
+        );
+        let after = self.observe(lease, name, Some(result)).await;
+        self.client
+            .report_step(&lease.queue, &after)
+            .await
+            .map(drop)
+    }
+
+    async fn write(&self, call: &Mutation, deadline: Instant) -> SendResult {
+        // `timeout_at` would begin the call before it looks at the time.
+        if Instant::now() >= deadline {
+            return sent(
+                SendOutcome::Throttled,
+                "not sent: the permission came after send_deadline",
+            );
+        }
+        let in_time = timeout_at(deadline, self.provider.adapter.write(call, deadline)).await;
+        in_time.unwrap_or_else(|_| sent(SendOutcome::Unknown, "no answer within send_deadline"))
+    }
+}

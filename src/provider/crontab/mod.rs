@@ -1,0 +1,388 @@
+//! The jobs of a `cron.d` directory. A new job gets a file of its own; an adopted line is edited where it stands.
+//!
+//! Callers: `provider::attempt`. `text` reads and edits one file. Fences, the lock and unfinished files are in `.punctual/`.
+//! Invariants:
+//! 1. A change is one rename or one unlink, under the lock, after its fence is on disk. Cron sees the old file or the new.
+//! 2. A file that cron ignores is never mended while it holds other jobs: whoever could write it would get them run.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use nix::unistd::User;
+use serde::Deserialize;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::{Adapter, sent};
+use crate::crontab::{Dialect, Flavour, Options, UserColumn};
+use punctual_base::rt::SystemClock;
+use punctual_base::time::Clock as _;
+use punctual_wire::{Json, Mutation, ProviderJob, SendOutcome, SendResult};
+use text::{Job, Marker, Spec, Text};
+
+mod text;
+
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+#[derive(Clone, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Crontab {
+    directory: PathBuf,
+    /// Whose jobs may be written; `None`: everybody's.
+    users: Option<Vec<String>>,
+}
+
+impl Default for Crontab {
+    fn default() -> Self {
+        Self {
+            directory: "/etc/cron.d".into(),
+            users: None,
+        }
+    }
+}
+
+struct CronFile {
+    name: String,
+    text: Text,
+    /// `None`: it is not there yet.
+    metadata: Option<Metadata>,
+}
+
+fn cron_reads(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+}
+
+fn is_unknown(user: &str) -> bool {
+    matches!(User::from_name(user), Ok(None))
+}
+
+fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+impl CronFile {
+    /// `root` is the owner of the directory.
+    fn problem(&self, root: u32) -> Option<String> {
+        let metadata = self.metadata.as_ref()?;
+        let why = if !cron_reads(&self.name) {
+            "its name has more than letters, digits, - and _".into()
+        } else if metadata.mode() & 0o022 != 0 {
+            "group or others may write it".into()
+        } else if metadata.uid() != root {
+            "root does not own it".into()
+        } else if let Some(job) = self
+            .text
+            .jobs
+            .iter()
+            .find(|job| job.enabled && is_unknown(&job.spec.user))
+        {
+            format!("there is no user {}", job.spec.user)
+        } else {
+            self.text.problem.clone()?
+        };
+        Some(format!("cron ignores the file {}: {why}", self.name))
+    }
+}
+
+impl Crontab {
+    fn own(&self, name: &str) -> PathBuf {
+        self.directory.join(".punctual").join(name)
+    }
+
+    fn fence(&self, name: &str) -> io::Result<u64> {
+        let text = if_there(fs::read_to_string(self.own(name)))?;
+        text.map_or(Ok(0), |text| text.trim().parse().map_err(io::Error::other))
+    }
+
+    /// Those that cron reads come first.
+    fn files(&self) -> io::Result<Vec<CronFile>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let Some(metadata) = if_there(fs::metadata(entry.path()))?.filter(Metadata::is_file)
+            else {
+                continue;
+            };
+            if metadata.len() > FILE_BYTES_MAX {
+                return Err(io::Error::other(format!("{name} is larger than 4 MiB")));
+            }
+            let bytes = if_there(fs::read(entry.path()))?.unwrap_or_default();
+            let text = Text::read(&name, String::from_utf8_lossy(&bytes).into_owned());
+            files.push(CronFile {
+                name,
+                text,
+                metadata: Some(metadata),
+            });
+        }
+        files.sort_by_cached_key(|file| (!cron_reads(&file.name), file.name.clone()));
+        Ok(files)
+    }
+
+    /// Tells a file that was renamed from an old backup.
+    fn is_latest(&self, job: &Job) -> bool {
+        cron_reads(&job.name)
+            && job
+                .marker
+                .as_ref()
+                .is_some_and(|marker| self.fence(&job.name).ok() == Some(marker.fence))
+    }
+
+    fn jobs(&self, name: Option<&str>) -> io::Result<Vec<ProviderJob>> {
+        let root = fs::metadata(&self.directory)?.uid();
+        let mut found = BTreeMap::<String, ProviderJob>::new();
+        for file in self.files()? {
+            let (is_read, problem) = (
+                cron_reads(&file.name),
+                std::cell::LazyCell::new(|| file.problem(root)),
+            );
+            for job in file
+                .text
+                .jobs
+                .iter()
+                .filter(|job| name.is_none_or(|name| name == job.name))
+            {
+                if let Some(first) = found.get_mut(&job.name) {
+                    first.duplicate = first.duplicate.or(is_read.then_some(true));
+                } else if is_read || self.is_latest(job) {
+                    let marker = job.marker.as_ref();
+                    let seen = ProviderJob {
+                        name: job.name.clone(),
+                        spec: Json::from_value(&job.spec)?,
+                        enabled: job.enabled,
+                        owner: marker.map(|marker| marker.owner.clone()),
+                        fence: marker.map(|marker| marker.fence),
+                        changed_at: marker.map(|marker| marker.at),
+                        problem: problem.clone(),
+                        ..ProviderJob::default()
+                    };
+                    found.insert(job.name.clone(), seen);
+                }
+            }
+        }
+        Ok(found.into_values().collect())
+    }
+
+    /// The new text of the file, or why there is none.
+    fn edited(&self, call: &Mutation, file: &CronFile, root: u32) -> Result<String, String> {
+        let spec = (!call.delete).then(|| checked(&call.spec)).transpose()?;
+        let old = file
+            .text
+            .jobs
+            .iter()
+            .filter(|job| job.name == call.name)
+            .map(|job| &job.spec);
+        for Spec { user, .. } in old.chain(&spec) {
+            if self
+                .users
+                .as_ref()
+                .is_some_and(|users| !users.contains(user))
+            {
+                return Err(format!(
+                    "{user} is not among the users in this provider's configuration"
+                ));
+            }
+        }
+        if let Some(problem) = file
+            .problem(root)
+            .filter(|_| file.text.has_others(&call.name))
+        {
+            return Err(format!(
+                "{problem}; it holds other jobs too, so mend it by hand"
+            ));
+        }
+        if self.directory.join(&file.name).is_symlink()
+            || file.text.whole.contains(char::REPLACEMENT_CHARACTER)
+        {
+            return Err(format!(
+                "{} is a symbolic link, or not UTF-8; make it a plain file in UTF-8",
+                file.name
+            ));
+        }
+        let marker = Marker {
+            name: call.name.clone(),
+            owner: call.owner.clone(),
+            version: call.version,
+            fence: call.fence,
+            at: punctual_wire::Instant(SystemClock.wall()),
+        };
+        file.text.edited(
+            &file.name,
+            &marker,
+            spec.as_ref().map(|spec| (spec, call.enabled)),
+        )
+    }
+
+    fn lock(&self) -> io::Result<File> {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(self.own(""))?;
+        let lock = File::create(self.own(".lock"))?;
+        lock.lock()?;
+        Ok(lock)
+    }
+
+    fn change(&self, call: &Mutation, deadline: Instant) -> io::Result<SendResult> {
+        let rejected = |why: &str| Ok(sent(SendOutcome::Rejected, why));
+        if !cron_reads(&call.name) {
+            return rejected("external_name may have only letters, digits, - and _");
+        }
+        let root = fs::metadata(&self.directory)?.uid();
+        if root != nix::unistd::geteuid().as_raw() {
+            return rejected("cron reads only files of root; run this provider as root");
+        }
+        let _lock = self.lock()?;
+        if self.fence(&call.name)? > call.fence {
+            return Ok(sent(
+                SendOutcome::Superseded,
+                "a later change has been made",
+            ));
+        }
+        let files = self.files()?;
+        let read = files.iter().filter(|file| cron_reads(&file.name));
+        let mut homes = read.flat_map(|file| {
+            file.text
+                .jobs
+                .iter()
+                .filter(|job| job.name == call.name)
+                .map(move |_| file)
+        });
+        let home = homes.next();
+        if let Some(twin) = homes.next() {
+            return rejected(&format!(
+                "the job is there twice, also in {}; remove one by hand",
+                twin.name
+            ));
+        }
+        let fresh = CronFile {
+            name: call.name.clone(),
+            text: Text::read("", String::new()),
+            metadata: None,
+        };
+        let file = home
+            .or_else(|| files.iter().find(|file| file.name == call.name))
+            .unwrap_or(&fresh);
+        let text = match self.edited(call, file, root) {
+            Ok(text) => text,
+            Err(why) => return rejected(&why),
+        };
+        self.replace(&self.own(&call.name), &call.fence.to_string(), None)?;
+        // Nothing drops this thread when its time is over.
+        if Instant::now() >= deadline {
+            return Ok(sent(
+                SendOutcome::Throttled,
+                "not written: send_deadline has passed",
+            ));
+        }
+        self.replace(
+            &self.directory.join(&file.name),
+            &text,
+            file.metadata.as_ref(),
+        )?;
+        Ok(sent(SendOutcome::Applied, &file.name))
+    }
+
+    /// An empty text removes the file.
+    fn replace(&self, path: &Path, text: &str, old: Option<&Metadata>) -> io::Result<()> {
+        let directory = File::open(path.parent().unwrap_or(path))?;
+        let before = directory.metadata()?;
+        if text.is_empty() {
+            if_there(fs::remove_file(path))?;
+        } else {
+            let unfinished = self.own(".new");
+            let mut file = File::create(&unfinished)?;
+            file.write_all(text.as_bytes())?;
+            file.set_permissions(Permissions::from_mode(
+                old.map_or(0o600, |old| old.mode() & 0o644),
+            ))?;
+            sync_as_changed(&file, old.unwrap_or(&before))?;
+            fs::rename(unfinished, path)?;
+        }
+        sync_as_changed(&directory, &before)
+    }
+}
+
+/// Cron compares times of modification in whole seconds, and would miss the second change within one.
+fn sync_as_changed(file: &File, before: &Metadata) -> io::Result<()> {
+    if file.metadata()?.mtime() <= before.mtime() {
+        file.set_modified(before.modified()? + Duration::from_secs(1))?;
+    }
+    file.sync_all()
+}
+
+/// One bad line makes cron ignore the whole file. The ranges of the fields were checked in the plan.
+fn checked(spec: &Json) -> Result<Spec, String> {
+    let spec: Spec = spec.parse().map_err(|e| format!("spec: {e}"))?;
+    if is_unknown(&spec.user) {
+        return Err(format!(
+            "this host has no user {}; create it, or name another",
+            spec.user
+        ));
+    }
+    let options = Options {
+        user_column: UserColumn::Yes,
+        flavour: Some(Flavour::Debian),
+        dialect: Dialect::Unix,
+        path: None,
+        time_zone: "UTC",
+    };
+    let mut plan = crate::crontab::plan(
+        format!("{} root true\n", spec.cron).as_bytes(),
+        &options,
+        &|_, _| Ok(()),
+    );
+    plan.refusals.pop().map_or(Ok(spec), |refusal| {
+        Err(format!("spec.cron: {}", refusal.reason))
+    })
+}
+
+impl Crontab {
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, String> {
+        let this = self.clone();
+        let done = spawn_blocking(move || work(&this))
+            .await
+            .unwrap_or_else(|e| Err(e.into()));
+        done.map_err(|e| format!("{}: {e}", self.directory.display()))
+    }
+}
+
+impl Adapter for Crontab {
+    fn version(&self) -> &'static str {
+        "crontab/1"
+    }
+
+    fn read<'a>(
+        &'a self,
+        name: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<ProviderJob>, String>> {
+        let name = name.map(str::to_owned);
+        Box::pin(self.blocking(move |this| this.jobs(name.as_deref())))
+    }
+
+    fn write<'a>(&'a self, call: &'a Mutation, deadline: Instant) -> BoxFuture<'a, SendResult> {
+        let call = call.clone();
+        let done = self.blocking(move |this| this.change(&call, deadline));
+        Box::pin(async {
+            done.await
+                .unwrap_or_else(|why| sent(SendOutcome::Unknown, &why))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,172 @@
+//! Files that people have written or damaged. The contract itself is tested by the conformance kit.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const SHARED: &str =
+    "# nightly\nMAILTO=ops\n1 2\t* * * root first\nA='x y'\n@daily root second 100\\%\n";
+
+struct Host {
+    _dir: tempfile::TempDir,
+    cron: Crontab,
+    fence: u64,
+}
+
+impl Host {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let cron = Crontab {
+            directory: dir.path().into(),
+            users: None,
+        };
+        let host = Self {
+            _dir: dir,
+            cron,
+            fence: 0,
+        };
+        host.store("shared", SHARED, 0o644);
+        host
+    }
+
+    fn store(&self, file: &str, text: &str, mode: u32) {
+        let path = self.cron.directory.join(file);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn text(&self, file: &str) -> String {
+        fs::read_to_string(self.cron.directory.join(file)).unwrap()
+    }
+
+    fn job(&self, command: &str) -> Option<ProviderJob> {
+        self.cron
+            .jobs(None)
+            .unwrap()
+            .into_iter()
+            .find(|job| job.spec.text().contains(command))
+    }
+
+    /// `null` deletes.
+    fn put(&mut self, name: &str, spec: Value, enabled: bool) -> Result<(), String> {
+        self.fence += 1;
+        let call = json!({"name": name, "delete": spec.is_null(), "spec": spec, "enabled": enabled, "fence": self.fence});
+        let call = serde_json::from_str(&call.to_string()).unwrap();
+        let result = self
+            .cron
+            .change(&call, Instant::now() + Duration::from_secs(600))
+            .unwrap();
+        (result.outcome == SendOutcome::Applied)
+            .then_some(())
+            .ok_or(result.detail.unwrap())
+    }
+}
+
+fn spec() -> Value {
+    json!({"cron": "* * * * *", "user": "root", "command": "mine", "env": {"A": "say \"b\"", "B": ""}})
+}
+
+#[test]
+fn a_line_is_adopted_disabled_and_deleted_where_it_stands() {
+    let mut host = Host::new();
+    let (first, second) = (host.job("first").unwrap(), host.job("second"));
+    for enabled in [true, false, true] {
+        host.put(&first.name, json!(first.spec), enabled).unwrap();
+        let now = host.job("first").unwrap();
+        assert_eq!(
+            (&now.name, &now.spec, now.enabled),
+            (&first.name, &first.spec, enabled)
+        );
+        assert_eq!(host.job("second"), second);
+    }
+    assert!(
+        host.put(&first.name, spec(), true)
+            .unwrap_err()
+            .contains("share the settings")
+    );
+    let (marked, line) = (host.text("shared"), "1 2\t* * * root first\n");
+    host.put(&first.name, Value::Null, false).unwrap();
+    assert_eq!(host.text("shared"), SHARED.replace(line, ""));
+    host.store("shared", &marked.replace(line, ""), 0o644);
+    assert_eq!(
+        host.job("second"),
+        second,
+        "a marker without its line passes to no other"
+    );
+}
+
+#[test]
+fn what_cron_ignores_is_a_problem_and_is_mended() {
+    for (file, tail, mode, said) in [
+        ("a.off", "", 0o644, "its name"),
+        ("a", "", 0o664, "may write"),
+        ("a", "C=1", 0o644, "no newline"),
+        ("a", "oops\n", 0o644, "line 6"),
+    ] {
+        let mut host = Host::new();
+        host.put("a", spec(), true).unwrap();
+        let text = host.text("a") + tail;
+        fs::remove_file(host.cron.directory.join("a")).unwrap();
+        host.store(file, &text, mode);
+        assert!(host.job("mine").unwrap().problem.unwrap().contains(said));
+        host.put("a", spec(), true).unwrap();
+        let job = host.job("mine").unwrap();
+        assert_eq!((job.problem, job.duplicate), (None, None));
+        host.put("a", Value::Null, false).unwrap();
+        assert_eq!(host.job("mine"), None);
+    }
+}
+
+#[test]
+fn no_write_brings_another_command_to_run() {
+    let mut host = Host::new();
+    for (field, value) in [
+        ("command", json!("a\n* * * * * root b")),
+        ("command", json!("a".repeat(999))),
+        ("cron", json!("* * * * * root b #")),
+        ("cron", json!("0 0 L * *")),
+        ("user", json!("no-such-user")),
+        ("env", json!({"* * * * * root b": ""})),
+    ] {
+        let mut spec = spec();
+        spec[field] = value;
+        assert!(host.put("a", spec.clone(), true).is_err(), "{spec}");
+    }
+    assert!(host.put("../a", spec(), true).is_err() && host.put("shared", spec(), true).is_err());
+    let first = host.job("first").unwrap();
+    host.store("shared", SHARED, 0o666);
+    assert!(
+        host.put(&first.name, json!(first.spec), true)
+            .unwrap_err()
+            .contains("by hand")
+    );
+    host.cron.users = Some(vec!["etl".into()]);
+    for (name, spec) in [("a", spec()), (&first.name, Value::Null)] {
+        assert!(
+            host.put(name, spec, true)
+                .unwrap_err()
+                .contains("not among the users")
+        );
+    }
+    assert_eq!(
+        (
+            host.text("shared").as_str(),
+            host.cron.files().unwrap().len()
+        ),
+        (SHARED, 1)
+    );
+}
+
+#[test]
+fn a_copy_is_a_duplicate_and_an_unfinished_file_is_nothing() {
+    let mut host = Host::new();
+    let modified = |host: &Host| fs::metadata(host.cron.directory.join("a")).unwrap().mtime();
+    host.put("a", spec(), true).unwrap();
+    let before = (host.job("mine"), modified(&host));
+    host.store(".punctual/.new", &SHARED.repeat(9), 0o644);
+    assert_eq!(host.job("mine"), before.0);
+    host.put("a", spec(), false).unwrap();
+    assert!(modified(&host) > before.1 && !host.text("a").contains("first"));
+    host.store("b", &host.text("a"), 0o644);
+    assert_eq!(host.job("mine").unwrap().duplicate, Some(true));
+}

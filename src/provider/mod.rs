@@ -1,0 +1,87 @@
+//! The worker of the built-in providers: pg_cron, crontab and the HTTP contract.
+//!
+//! Purpose: read and write jobs at a provider, as the server says. It holds the credentials, and decides nothing.
+//! Callers: `cli::provide`. Reading order: `attempt` (one lease), `config`, then any adapter.
+//! Invariants:
+//! 1. A write is sent once, only with the server's permission, and not after its deadline.
+//! 2. An adapter says `rejected`, `throttled` or `superseded` only if nothing has changed, and nothing will.
+//! 3. A job is absent only if the provider says so. A list is whole, or an error.
+//! 4. Providers share no slots and no connections, so one that hangs delays no other.
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use punctual_client::worker::{Drain, Settings, Worker};
+use punctual_client::{Client, Error};
+use punctual_wire::{Mutation, ProviderJob, SendOutcome, SendResult};
+
+mod attempt;
+mod config;
+mod crontab;
+mod http;
+mod pg_cron;
+
+pub use config::read;
+
+/// Most jobs of one provider: the server takes no more in a scan.
+const JOBS_MAX: usize = 10_000;
+
+/// One type of provider. Its futures are dropped when their time is over.
+trait Adapter: Send + Sync {
+    /// Name and version, for the record of an observation.
+    fn version(&self) -> &'static str;
+
+    /// The job of this name, if it is there; without a name, every job.
+    fn read<'a>(&'a self, name: Option<&'a str>)
+    -> BoxFuture<'a, Result<Vec<ProviderJob>, String>>;
+
+    fn write<'a>(&'a self, call: &'a Mutation, deadline: Instant) -> BoxFuture<'a, SendResult>;
+}
+
+fn sent(outcome: SendOutcome, detail: &str) -> SendResult {
+    SendResult {
+        outcome,
+        detail: Some(excerpt(detail)),
+        ..SendResult::default()
+    }
+}
+
+/// The beginning of what a provider said, on one line.
+fn excerpt(text: &str) -> String {
+    const BYTES: usize = 800;
+    let beginning = text
+        .get(..text.floor_char_boundary(BYTES))
+        .unwrap_or_default();
+    beginning.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// One table of the configuration file.
+pub struct Provider {
+    name: String,
+    settings: Settings,
+    read_timeout: std::time::Duration,
+    adapter: Box<dyn Adapter>,
+}
+
+impl Provider {
+    /// Works on its steps and scans until it is drained.
+    ///
+    /// # Errors
+    /// As [`Worker::run`].
+    pub async fn serve(self, client: Client, drain: Drain) -> Result<(), Error> {
+        tracing::info!(
+            provider = self.name,
+            adapter = self.adapter.version(),
+            "waiting for steps and scans"
+        );
+        let settings = self.settings.clone();
+        let attempts = attempt::Attempts {
+            provider: self,
+            client: client.clone(),
+        };
+        Worker::new(settings, client, attempts)
+            .run(drain)
+            .await
+            .map(drop)
+    }
+}
