@@ -183,6 +183,28 @@ async fn what_is_exported_is_adopted_without_a_difference() {
 }
 
 #[tokio::test]
+async fn a_plan_shows_the_defaults_of_a_queue_and_an_export_keeps_its_meaning() {
+    let cluster = Cluster::start(1, "").await.expect("a node");
+    run(
+        &cluster,
+        r#"punctual schedule put old --cron @daily --queue q
+           echo '- {kind: Queue, name: q, spec: {defaults: {priority: 7, retry: {max_attempts: 2}}}}' > a
+           echo '- {kind: Schedule, name: default/a, spec: {queue: q, rule: {every: 1h}, retry: {}}}' | tee b >> a
+           sed -i s,/a,/b, b
+           punctual adopt a -c a | grep 'spec.priority: 7'
+           punctual apply b -c b | grep 'spec.priority: 7'
+           punctual schedule get a -o json | grep '"priority":7' | grep -v '"max_attempts":2,'
+           punctual diff a -c a
+           punctual export out
+           punctual adopt out -c old -o json | grep -F '"fields":[]'
+           punctual export again -c a
+           punctual diff again -c a
+           sed -i s/7/8/ a
+           punctual apply a -c a | grep 'spec.priority: 7 -> 8'"#,
+    );
+}
+
+#[tokio::test]
 async fn an_approved_plan_is_applied_once_although_leaders_die() {
     const COUNT: usize = 2_000;
     let mut cluster = Cluster::start(3, "").await.expect("a cluster");

@@ -9,6 +9,7 @@
 pub(crate) mod applying;
 mod foreign;
 pub(crate) mod health;
+pub mod inherited;
 pub mod manifest;
 mod native;
 pub(crate) mod planning;

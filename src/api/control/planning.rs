@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::manifest::{Checker, check_name, note_below, wrong};
-use super::{foreign, native, person, shown};
+use super::{foreign, inherited, native, person, shown};
 use crate::Api;
 use crate::actions::{Purpose, ROUNDS, unexpected};
 use crate::call::Call;
@@ -48,7 +48,7 @@ struct Asked {
 }
 
 impl Asked {
-    fn of_manifests(body: &wire::CreatePlan, checker: &Checker) -> Result<Self, Error> {
+    fn of_manifests(body: &wire::CreatePlan, reader: &Reader<'_>, checker: &Checker) -> Result<Self, Error> {
         let mut issues = Issues::default();
         check_name(&mut issues, &At::Root.key("collection"), &body.collection);
         issues.length(
@@ -72,7 +72,8 @@ impl Asked {
             places: BTreeMap::new(),
         };
         issues.finish()?;
-        for (name, (place, state)) in checker.all(&body.manifests)? {
+        let all = checker.all(&body.manifests)?;
+        for (name, (place, state)) in inherited::fill(all, &body.manifests, reader, checker)? {
             if let Some(version) = body
                 .manifests
                 .get(place)
@@ -244,7 +245,7 @@ impl Api {
         let reader = copy.read();
         let registry = reader.registry();
         let asked = match source {
-            Source::Manifests(body) => Asked::of_manifests(body, &checker)?,
+            Source::Manifests(body) => Asked::of_manifests(body, &reader, &checker)?,
             Source::History(body) => Asked::of_history(body, registry)?,
             Source::Drift(name) => Asked {
                 request: foreign::acceptance(registry, &checker, name)?,
