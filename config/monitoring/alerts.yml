@@ -109,3 +109,57 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers with internal errors"
           description: Its log holds each of them, with the id of the request.
+  - name: punctual-control-plane
+    rules:
+      - alert: PunctualDriftIsOld
+        expr: max(punctual_drift_age_seconds) > 3600
+        labels: { severity: ticket }
+        annotations:
+          summary: A resource has differed from its manifest for more than an hour
+          description: "`punctual drift list` says which; fix it or accept it."
+      - alert: PunctualStepsWait
+        expr: max(punctual_step_due_age_seconds) > 900
+        labels: { severity: ticket }
+        annotations:
+          summary: Changes have not reached their provider for 15 minutes
+          description: "`punctual drift list` says what holds them back."
+      - alert: PunctualStepFailed
+        expr: max(punctual_resources{sync="failed"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: A change failed at its provider
+          description: "`punctual drift list --sync failed` says which."
+      - alert: PunctualStepIsUnknown
+        expr: max(punctual_step_unknown_age_seconds) > 300
+        labels: { severity: page }
+        annotations:
+          summary: The outcome of a call to a provider has been unknown for 5 minutes
+          description: It resolves itself once the provider can be read. Check the provider and its worker.
+      - alert: PunctualResourceIsQuarantined
+        expr: max(punctual_resources{sync="quarantined"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: A resource is quarantined
+          description: "`punctual quarantine list` says why."
+      - alert: PunctualProviderIsStale
+        expr: max by (provider) (punctual_provider_stale) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Provider {{ $labels.provider }} has no recent complete scan"
+          description: Its drift goes unnoticed. `punctual provider list` says why.
+      - alert: PunctualPolicyDenies
+        expr: max by (rule) (punctual_policy_denials) >= 3 or max by (rule) (punctual_policy_denials{rule="engine_error"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Rule {{ $labels.rule }} keeps denying changes"
+          description: "`punctual plans list` shows the plans."
+      - alert: PunctualPlanAwaitsApproval
+        expr: max(punctual_plan_approval_age_seconds) > 86400
+        labels: { severity: ticket }
+        annotations:
+          summary: A plan has waited for approval for a day
+          description: Approve or reject it. `punctual plans list` shows it.

@@ -57,3 +57,18 @@ tests:
             exp_annotations:
               summary: Node 3 has not caught up for minutes
               description: It is down, cut off or too slow. One more failure may stop the cluster.
+  - name: trouble in the control plane alerts only when it lasts
+    interval: 1m
+    input_series:
+      - { series: punctual_build_info, values: "1x30" }
+      - { series: 'punctual_drift_age_seconds', values: "3000+60x30" }
+      - { series: 'punctual_step_due_age_seconds', values: "0+60x30" }
+      - { series: 'punctual_resources{sync="failed"}', values: "1x30" }
+      - { series: 'punctual_step_unknown_age_seconds', values: "0+60x30" }
+      - { series: 'punctual_resources{sync="quarantined"}', values: "1x30" }
+      - { series: 'punctual_provider_stale{provider="pg"}', values: "1x30" }
+      - { series: 'punctual_policy_denials{rule="require"}', values: "3x30" }
+      - { series: 'punctual_plan_approval_age_seconds', values: "86000+60x30" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 3m, exp_samples: [] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: "{}", value: 8 }] }

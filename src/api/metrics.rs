@@ -5,6 +5,7 @@
 //! of series is bounded: routes, problem codes, members, and the first queues; no id of a schedule or execution is ever
 //! a label.
 
+pub mod control;
 mod node;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -119,6 +120,7 @@ pub struct Metrics {
     answers: Vec<Answers>,
     /// By place in [`Code::ALL`].
     refusals: [AtomicU64; Code::ALL.len()],
+    counted: control::Counted,
 }
 
 impl Metrics {
@@ -133,6 +135,7 @@ impl Metrics {
         });
         Self {
             answers: answers.collect(),
+            counted: control::Counted::default(),
             refusals: std::array::from_fn(|_| AtomicU64::new(0)),
         }
     }

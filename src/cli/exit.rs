@@ -45,7 +45,7 @@ pub fn table() -> String {
     for (number, about) in TABLE {
         text.push_str(&format!("  {number}  {about}\n"));
     }
-    text + "plan, diff, apply, adopt and rollback have their own: see their --help.\n"
+    text + "plan, diff, apply, adopt, rollback and move have their own: see their --help.\n"
 }
 
 #[cfg(test)]

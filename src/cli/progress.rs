@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::output::Output;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 /// How often a bar is drawn, and how often whoever follows something asks about it.
 pub(super) const STEP: Duration = Duration::from_millis(250);
 const CELLS: u64 = 24;

@@ -46,6 +46,9 @@ fn way(concern: &Concern, own: &str) -> String {
         ConcernObject::Schedule => "schedule get",
         ConcernObject::Queue => "queue explain",
         ConcernObject::Operation => "operation get",
+        ConcernObject::Resources => "drift list --sync",
+        ConcernObject::Provider => return "provider list".to_owned(),
+        ConcernObject::Plans => return "plans list".to_owned(),
     };
     let other = concern.tenant.as_deref().filter(|tenant| *tenant != own);
     format!(

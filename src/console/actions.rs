@@ -3,6 +3,8 @@
 //! Each row is a call of the API with the fields that its form has. Path, rights, and what the call does come from the API's own
 //! table of calls. Callers: buttons, and [`crate::form`].
 
+mod control;
+
 use crate::show::encoded;
 
 /// Something to do.
@@ -45,6 +47,8 @@ pub(crate) enum Then {
     Schedule,
     /// To the operation that the answer names.
     Operation,
+    /// To the plan that the answer names.
+    Plan,
     /// To a list of the tenant: the object is gone.
     List(&'static str),
 }
@@ -544,13 +548,12 @@ const ACTIONS: &[Action] = &[
 impl Action {
     /// By its call.
     pub(crate) fn named(call: &str) -> Option<&'static Self> {
-        ACTIONS.iter().find(|action| action.call == call)
+        Self::all().find(|action| action.call == call)
     }
 
     /// All of them.
-    #[cfg(test)]
-    pub(crate) const fn all() -> &'static [Self] {
-        ACTIONS
+    pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
+        ACTIONS.iter().chain(control::ACTIONS)
     }
 }
 

@@ -24,6 +24,10 @@ const COMMANDS: &[(&str, &str)] = &[
     ("groupDeadLetters", "execution dead-letters"),
     ("listOperations", "operation list"),
     ("getOperation", "operation get"),
+    ("listPlans", "plans list"),
+    ("getPlan", "plans get"),
+    ("listDrift", "drift list"),
+    ("getResourceHealth", "resource health"),
     ("listQueues", "queue list"),
     ("getQueue", "queue get"),
     ("queueStats", "queue stats"),
@@ -44,7 +48,7 @@ pub(crate) fn lines(
     if let Some((_, words)) = COMMANDS.iter().find(|(id, _)| *id == call) {
         text = format!("punctual {words}");
         for (name, value) in parts {
-            match (*name, encoded(value).as_str()) {
+            match (*name, encoded(value).replace("%2F", "/").as_str()) {
                 ("tenant", "default") => {}
                 ("tenant", tenant) => text += &format!(" --tenant {tenant}"),
                 (_, name) => text += &format!(" {name}"),

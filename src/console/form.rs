@@ -3,6 +3,8 @@
 //! A form is a call of the API in another encoding: its inputs are named by where their values go, so a refusal of the API finds
 //! its input. Callers: [`crate::answer`] for what is posted, [`crate::pages`] for the page of an action.
 
+mod next;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,14 +14,13 @@ use punctual_api::reply::Reply;
 use punctual_wire::{
     FieldError, Generation, Json, NextOccurrence, Operation, Page, Problem, Schedule, Warning,
 };
-use serde::Deserialize;
 
-use crate::actions::{Action, Field, Kind, Source, Then};
+use crate::actions::{Action, Field, Kind, Source};
 use crate::frame::Frame;
 use crate::pages::{drawn, see};
 use crate::pointers::{Node, at};
 use crate::session;
-use crate::show::{encoded, is_local};
+use crate::show::is_local;
 use crate::visitor::{Refused, Target, Visitor, problem, read};
 
 /// Names that a form has beside its fields.
@@ -184,7 +185,16 @@ impl<'a> Doing<'a> {
 
     /// The name of what it is done to.
     fn object(&self) -> &str {
-        let names = ["execution", "schedule", "queue", "worker", "node", "tenant"];
+        let names = [
+            "execution",
+            "schedule",
+            "queue",
+            "worker",
+            "node",
+            "plan",
+            "resource",
+            "tenant",
+        ];
         let is_new =
             self.action.call.starts_with("create") || self.action.call.starts_with("submit");
         let mut named = names
@@ -365,34 +375,6 @@ impl<'a> Doing<'a> {
                 None => return Err(problem),
             }
         }
-    }
-
-    /// Where to go when it is done.
-    fn next(&self, reply: &Reply) -> String {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Made {
-            execution_id: Option<String>,
-            schedule_id: Option<String>,
-            operation: Option<String>,
-        }
-        let made = serde_json::from_slice::<Made>(&reply.body).unwrap_or_default();
-        let tenant = encoded(self.visitor.param("tenant").unwrap_or_default());
-        let place = |list: &str, id: Option<String>| {
-            id.map(|id| format!("/t/{tenant}/{list}/{}", encoded(&id)))
-        };
-        let next = match self.action.then {
-            Then::Back => None,
-            Then::Execution => place("executions", made.execution_id),
-            Then::Schedule => place("schedules", made.schedule_id),
-            Then::Operation => made
-                .operation
-                .map(|id| format!("/operations/{}", encoded(&id))),
-            Then::List(list) => Some(format!("/t/{tenant}/{list}")),
-        };
-        let next = next.unwrap_or_else(|| self.back().to_owned());
-        let joint = if next.contains('?') { '&' } else { '?' };
-        format!("{next}{joint}done={}", self.action.call)
     }
 }
 

@@ -98,6 +98,8 @@ impl Frame {
             (of_tenant("executions"), "Executions"),
             (of_tenant("dead-letters"), "Dead letters"),
             ("/operations".to_owned(), "Operations"),
+            ("/plans".to_owned(), "Plans"),
+            ("/drift".to_owned(), "Drift"),
             ("/queues".to_owned(), "Queues"),
             ("/tenants".to_owned(), "Tenants"),
             ("/workers".to_owned(), "Workers"),

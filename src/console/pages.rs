@@ -4,11 +4,13 @@
 
 mod cluster;
 mod dead_letters;
+mod drift;
 mod executions;
 mod find;
 mod forecast;
 mod operations;
 mod overview;
+mod plans;
 mod queues;
 mod schedules;
 
@@ -40,6 +42,10 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["do", _] => form::page(visitor).await,
         ["operations"] => operations::all(visitor).await,
         ["operations", operation] => operations::one(visitor, operation).await,
+        ["plans"] => plans::all(visitor).await,
+        ["plans", plan] => plans::one(visitor, plan).await,
+        ["drift"] => drift::all(visitor).await,
+        ["drift", resource @ ..] => drift::one(visitor, &resource.join("/")).await,
         ["queues"] => queues::all(visitor).await,
         ["queues", queue] => queues::one(visitor, queue).await,
         ["tenants"] => queues::tenants(visitor).await,

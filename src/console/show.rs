@@ -142,11 +142,14 @@ impl Mark {
             return Self::of(state);
         }
         let (class, mark) = match word {
-            "active" | "ok" => ("ok", '✓'),
+            "active" | "ok" | "in_sync" | "approved" => ("ok", '✓'),
             "paused" => ("late", '‖'),
-            "completed" | "skipped" => ("off", '–'),
-            "leads" | "running" => ("run", '▶'),
-            "late" | "behind" | "released" => ("late", '↻'),
+            "completed" | "skipped" | "rejected" | "draft" | "deleting" => ("off", '–'),
+            "awaiting_approval" | "awaiting_window" => ("late", '○'),
+            "drifted" => ("late", '≠'),
+            "unknown" => ("bad", '?'),
+            "leads" | "running" | "applying" | "pending" => ("run", '▶'),
+            "late" | "behind" | "released" | "stale" => ("late", '↻'),
             _ => ("bad", '✕'),
         };
         Self::new(class, mark, word)

@@ -1,6 +1,7 @@
 //! The health of managed resources: operations, observations, drift.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -44,6 +45,19 @@ pub struct ResourceHealth {
     pub flaps: u64,
     /// What to do; `null`: nothing.
     pub action: Option<String>,
+}
+
+impl ResourceHealth {
+    /// Since when it is not in sync, as far as that is known.
+    #[must_use]
+    pub fn since(&self) -> Option<Instant> {
+        match (self.sync, &self.drift) {
+            (SyncState::InSync, _) => None,
+            (_, Some(drift)) => Some(drift.since),
+            (SyncState::Stale, None) => self.observed.as_ref()?.updated_at,
+            _ => Some(self.operation.as_ref()?.created_at),
+        }
+    }
 }
 
 /// What is known of a job at its provider.
@@ -124,6 +138,41 @@ pub struct ResourceOperation {
     pub cut_at: Option<Instant>,
     /// Of a move between two outside providers: due times after the cut that passed before the target was enabled.
     pub missed: u32,
+}
+
+impl ResourceOperation {
+    /// `None`: all are done.
+    #[must_use]
+    pub fn present_step(&self) -> Option<StepKind> {
+        let step = self.steps.get((self.step as usize).checked_sub(1)?);
+        step.copied()
+            .filter(|_| self.status != StepStatus::Succeeded)
+    }
+}
+
+/// Such as `move from pg-main, step 3 of 6 (disable_source), blocked by due_time`.
+impl fmt::Display for ResourceOperation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.purpose.as_str())?;
+        if let Some(source) = &self.source {
+            write!(f, " from {source}")?;
+        }
+        if let Some(step) = self.present_step() {
+            write!(
+                f,
+                ", step {} of {} ({})",
+                self.step,
+                self.steps.len(),
+                step.as_str()
+            )?;
+        }
+        match self.blocked {
+            Some(by) if self.status == StepStatus::Blocked => {
+                write!(f, ", blocked by {}", by.as_str())
+            }
+            _ => write!(f, ", {}", self.status.as_str()),
+        }
+    }
 }
 
 /// Body of `:steer` of a resource.

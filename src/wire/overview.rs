@@ -22,6 +22,12 @@ pub enum ConcernObject {
     Queue,
     /// An operation that is paused.
     Operation,
+    /// Managed resources that wait for a person; `id` is their sync state.
+    Resources,
+    /// A provider whose scans fail or are late.
+    Provider,
+    /// Plans that wait for approval.
+    Plans,
 }
 
 /// Something that needs somebody.
@@ -32,11 +38,11 @@ pub struct Concern {
     pub object: ConcernObject,
     /// Whose it is; `null` for the cluster and for queues.
     pub tenant: Option<String>,
-    /// Name of the group, schedule, queue or operation; empty for the cluster.
+    /// Name of the group, schedule, queue, operation or provider; empty for the cluster.
     pub id: String,
-    /// In one word: `failed`, `late`, `paused`, `behind`, `away` or `clock`.
+    /// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `awaiting_approval`, or a sync state.
     pub condition: String,
-    /// How many executions it is about, where that is known; else 0.
+    /// How many executions, resources or plans it is about, where that is known; else 0.
     pub count: u64,
     /// In a sentence, for people.
     pub detail: String,

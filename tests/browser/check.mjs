@@ -5,6 +5,7 @@ import { execFileSync } from 'node:child_process';
 import { createServer } from 'node:http';
 import { readFileSync } from 'node:fs';
 import { chromium } from 'playwright-core';
+import { plansAndDrift } from './plans.mjs';
 
 const [base, pictures] = process.argv.slice(2);
 const axe = readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8');
@@ -217,6 +218,8 @@ for (const html of [await viewer.content(), await refreshed(viewer)]) assert.doe
 assert.equal(await viewer.evaluate(async url => (await fetch(url, { method: 'POST' })).status, trigger), 403);
 console.log('a viewer gets no buttons and no payloads, also not from a page that was just drawn for somebody else');
 await Promise.all([context.close(), viewer.context().close()]);
+
+Object.assign(pages, await plansAndDrift({ base, headers, api, punctual, visitor, says, press }));
 
 await looksRight('light', { viewport: { width: 1280, height: 800 } });
 await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' });

@@ -22,7 +22,9 @@ pub type Defaults = BTreeMap<String, Value>;
 fn left_out<'a>(spec: &Value, queues: &'a Defaults) -> Vec<(&'a String, &'a Value)> {
     let defaults = queues.get(spec["queue"].as_str().unwrap_or("default"));
     let fields = defaults.and_then(Value::as_object).into_iter().flatten();
-    fields.filter(|(field, given)| !given.is_null() && spec[field.as_str()].is_null()).collect()
+    fields
+        .filter(|(field, given)| !given.is_null() && spec[field.as_str()].is_null())
+        .collect()
 }
 
 /// A queue with a manifest counts as that says, any other as it is. `all` is what [`Checker::all`] made of `manifests`.
@@ -41,19 +43,26 @@ pub(super) fn fill(
     // Queues sort before schedules.
     for (name, (place, state)) in &mut all {
         let written = || -> Value {
-            let spec = manifests.get(*place).and_then(|manifest| manifest.spec.parse().ok());
+            let spec = manifests
+                .get(*place)
+                .and_then(|manifest| manifest.spec.parse().ok());
             spec.unwrap_or_default()
         };
         if name.kind == ResourceKind::Queue {
             queues.insert(name.name.clone(), written()["defaults"].clone());
-        } else if name.kind == ResourceKind::Schedule && state.provider == NATIVE && !queues.is_empty() {
+        } else if name.kind == ResourceKind::Schedule
+            && state.provider == NATIVE
+            && !queues.is_empty()
+        {
             let mut spec = written();
             let fields = left_out(&spec, &queues);
             for (field, given) in &fields {
                 spec[field.as_str()] = Value::clone(given);
             }
             if !fields.is_empty() {
-                state.spec = checker.canonical(name, &spec).map_err(|error| about(name, error))?;
+                state.spec = checker
+                    .canonical(name, &spec)
+                    .map_err(|error| about(name, error))?;
             }
         }
     }
@@ -63,7 +72,10 @@ pub(super) fn fill(
 /// Spells out the built-in defaults of a canonical manifest where its queue has others, so that it keeps its meaning.
 pub fn spell_out(manifest: &mut Manifest, queues: &Defaults) {
     let mut spec: Value = manifest.spec.parse().unwrap_or_default();
-    let is_native = manifest.provider.as_deref().is_none_or(|name| name == NATIVE);
+    let is_native = manifest
+        .provider
+        .as_deref()
+        .is_none_or(|name| name == NATIVE);
     if manifest.kind == Some(ResourceKind::Schedule) && is_native && spec.is_object() {
         for (field, _) in left_out(&spec, queues) {
             spec[field.as_str()] = match field.as_str() {

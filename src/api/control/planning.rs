@@ -48,7 +48,11 @@ struct Asked {
 }
 
 impl Asked {
-    fn of_manifests(body: &wire::CreatePlan, reader: &Reader<'_>, checker: &Checker) -> Result<Self, Error> {
+    fn of_manifests(
+        body: &wire::CreatePlan,
+        reader: &Reader<'_>,
+        checker: &Checker,
+    ) -> Result<Self, Error> {
         let mut issues = Issues::default();
         check_name(&mut issues, &At::Root.key("collection"), &body.collection);
         issues.length(

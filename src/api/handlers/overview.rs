@@ -1,6 +1,7 @@
 //! `GET /v1/overview`: does anything need somebody?
 //!
-//! Invariant: it reads what is in memory, and a bounded number of rows, whatever the cluster holds.
+//! Invariant: it reads what is in memory, and a bounded number of rows, whatever the cluster holds. Managed resources are
+//! counted as for metrics.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -61,6 +62,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let mut answer = wire::Overview::default();
         if call.rights.is_whole() {
             all.extend(look.cluster());
+            all.extend(control(&*api.recent_summary()?));
             let (minutes, mut hour) = (api.leader.last_hour(), Activity::default());
             for (from, minute) in &minutes {
                 hour.join(minute);
@@ -104,6 +106,40 @@ fn paused(pause: &PauseInfo) -> String {
         Some(reason) => format!("paused by {}: {reason}", pause.by),
         None => format!("paused by {}", pause.by),
     }
+}
+
+fn control(summary: &wire::ControlSummary) -> Vec<Concern> {
+    use wire::SyncState::{Drifted, Duplicate, Failed, Missing, Quarantined};
+    let counted = |object, id: &str, count: u64, noun: &str| Concern {
+        count,
+        ..concern(
+            object,
+            id,
+            id,
+            format!("{count} {noun}{}", if count == 1 { "" } else { "s" }),
+        )
+    };
+    let mut all = vec![counted(
+        About::Plans,
+        "awaiting_approval",
+        summary.awaiting_approval,
+        "plan",
+    )];
+    for state in [Quarantined, Failed, Missing, Duplicate, Drifted] {
+        // Drift that is ignored has no age.
+        if summary.drift_age_ms > 0 || matches!(state, Quarantined | Failed) {
+            let count = summary.resources.get(state.as_str());
+            all.extend(count.map(|count| {
+                counted(About::Resources, state.as_str(), *count, "managed resource")
+            }));
+        }
+    }
+    all.retain(|concern| concern.count > 0);
+    for it in summary.providers.iter().filter(|it| it.stale) {
+        let detail = format!("Provider {} has no recent complete scan", it.name);
+        all.push(concern(About::Provider, &it.name, "stale", detail));
+    }
+    all
 }
 
 /// One caller's look around.

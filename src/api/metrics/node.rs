@@ -42,6 +42,7 @@ impl Api {
         self.total_figures(&mut all);
         self.queue_figures(&mut all)?;
         self.schedule_figures(&mut all)?;
+        self.control_figures(&mut all)?;
         text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::metrics::NodeMetric;
+use crate::metrics::control::ControlMetric;
 use crate::tests::whole::{Nodes, reference};
 use punctual_leader::figures::LeaderMetric;
 use punctual_leader::metric::{Kind, Metric, Unit};
@@ -13,7 +14,7 @@ const HEAD: &str = "\
 # Metrics
 
 Every node answers `GET /metrics` in Prometheus' text form. This page is written from the tables in
-`src/leader/figures.rs` and `src/api/metrics.rs`; a test compares it. Do not edit by hand.
+`src/leader/figures.rs`, `src/api/metrics.rs` and `src/api/metrics/control.rs`; a test compares it. Do not edit by hand.
 
 **How to add up.** Scrape every node. Counters are those of a process: they begin at 0 when it starts, and every series
 whose labels are known is there from the start. What happens to work is counted once in the cluster, by the node that led
@@ -32,7 +33,9 @@ alert what it means and what to do, and `grafana.json` for Grafana (Dashboards, 
 
 fn all() -> impl Iterator<Item = &'static Metric> {
     let leader = LeaderMetric::ALL.iter().map(|row| row.metric());
-    leader.chain(NodeMetric::ALL.iter().map(|row| row.metric()))
+    leader
+        .chain(NodeMetric::ALL.iter().map(|row| row.metric()))
+        .chain(ControlMetric::ALL.iter().map(|row| row.metric()))
 }
 
 fn kind(metric: &Metric) -> &'static str {

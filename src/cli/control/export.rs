@@ -12,13 +12,15 @@ use serde_json::{Value, json};
 
 use super::files::checker;
 use super::lists::all;
+use super::providers;
 use crate::cli::exit::Code;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use punctual_api::control::inherited::spell_out;
 use punctual_api::control::manifest::SET_BY_SERVER;
 use punctual_client::{Call, Client, Error, Method};
 use punctual_model::control::{NATIVE, ResourceName};
-use punctual_wire::{Json, Manifest, ResourceKind};
+use punctual_wire::{Json, Manifest, ResourceKind, system};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Export {
@@ -27,6 +29,9 @@ pub(in crate::cli) struct Export {
     /// The manifests of this collection, instead of the objects that are not managed.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
+    /// The unmanaged jobs of these providers instead, as schedules of --tenant.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with_all = ["collection", "prefix"])]
+    provider: Vec<String>,
     /// Only resources whose kind and name begin so, such as Schedule/billing/.
     #[arg(
         long,
@@ -54,11 +59,15 @@ impl Export {
         let managed = managed
             .into_iter()
             .filter(|row| row.resource.starts_with(&self.prefix));
-        let manifests: Vec<Manifest> = match self.collection {
+        let mut manifests: Vec<Manifest> = match self.collection {
             Some(_) => managed
                 .filter(|row| row.held_until.is_none())
                 .map(|row| row.desired_state)
                 .collect(),
+            None if !self.provider.is_empty() => {
+                let taken = managed.map(|row| row.resource).collect();
+                providers::unmanaged(&self.provider, taken, client, output).await?
+            }
             None => {
                 self.unmanaged(client, &managed.map(|row| row.resource).collect())
                     .await?
@@ -67,8 +76,20 @@ impl Export {
         if manifests.iter().any(|manifest| manifest.spec.is_null()) {
             return Err(blind());
         }
+        let queues = all(async |size, cursor| client.list_queues(size, cursor).await).await?;
+        let defaults = queues
+            .into_iter()
+            .filter_map(|it| Some((it.queue?, json!(it.defaults?))))
+            .collect();
+        manifests
+            .iter_mut()
+            .for_each(|manifest| spell_out(manifest, &defaults));
+        self.write(&manifests, output)
+    }
+
+    fn write(&self, manifests: &[Manifest], output: &Output) -> Result<Code, Failure> {
         let mut paths = Vec::new();
-        for manifest in &manifests {
+        for manifest in manifests {
             let kind = manifest.kind.unwrap_or_default().as_str().to_lowercase();
             let path = self.dir.join(format!("{kind}/{}.yaml", manifest.name));
             if path.exists() || manifest.name.split('/').any(|part| part == "..") {
@@ -79,7 +100,7 @@ impl Export {
             }
             paths.push(path);
         }
-        for (path, manifest) in paths.iter().zip(&manifests) {
+        for (path, manifest) in paths.iter().zip(manifests) {
             let file = path
                 .parent()
                 .map_or(Ok(()), fs::create_dir_all)
@@ -106,6 +127,8 @@ impl Export {
             let resource = name.to_string();
             if managed.contains(&resource)
                 || !resource.starts_with(&self.prefix)
+                || name.tenant() == Some(system::TENANT)
+                || (name.kind == ResourceKind::Queue && name.name.starts_with(system::QUEUE_PREFIX))
                 || object["status"]["state"] == "completed"
             {
                 continue;
@@ -184,10 +207,23 @@ pub(super) fn yaml(manifest: &Manifest) -> String {
         String::new(),
     );
     for name in [
-        "kind", "name", "provider", "class", "region", "protect", "orphan", "spec",
+        "kind",
+        "name",
+        "provider",
+        "external_name",
+        "disabled",
+        "class",
+        "region",
+        "protect",
+        "orphan",
+        "drift",
+        "ignore_fields",
+        "expected_version",
+        "spec",
     ] {
         match &fields[name] {
             Value::Null | Value::Bool(false) => {}
+            Value::Array(items) if items.is_empty() => {}
             value if name == "provider" && value == NATIVE => {}
             value => member(name, value, 0, &mut text),
         }

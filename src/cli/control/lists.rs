@@ -114,6 +114,8 @@ pub(in crate::cli) enum Resources {
         #[command(flatten)]
         page: PageArgs,
     },
+    #[command(flatten)]
+    Health(super::health::Health),
 }
 
 fn facts(row: &ResourceSpec) -> [(&'static str, String); 7] {
@@ -156,6 +158,7 @@ impl Resources {
                 };
                 paging::list(page, output, &headings, fetch, row).await?;
             }
+            Self::Health(verb) => return verb.run(client, output).await,
             Self::History { resource, page } => {
                 let fetch = |size, cursor: Option<String>| async move {
                     client

@@ -1,4 +1,5 @@
-//! `punctual validate|plan|diff|apply|adopt|approve|reject|rollback|export`, and the nouns `plans`, `resource` and `policy`.
+//! `punctual validate|plan|diff|apply|adopt|approve|reject|rollback|move|export`, and the nouns `plans`, `resource`,
+//! `drift`, `quarantine` and `policy`.
 //!
 //! Invariants:
 //! 1. Nothing is decided here: the server computes the plan from the manifests as they were read.
@@ -6,8 +7,12 @@
 
 mod export;
 mod files;
+mod health;
 mod lists;
+mod moving;
+pub(super) mod providers;
 mod shown;
+mod waiting;
 
 use std::path::PathBuf;
 
@@ -20,9 +25,10 @@ use files::Manifests;
 use punctual_client::{Client, Error};
 use punctual_wire::{CreatePlan, CreateRollback, Plan, PlanDecision, PlanStatus, Span};
 use shown::Form;
+use waiting::Wait;
 
 /// Commands with the exit codes of [`CODES`].
-pub(super) const VERBS: [&str; 5] = ["plan", "diff", "apply", "adopt", "rollback"];
+pub(super) const VERBS: [&str; 6] = ["plan", "diff", "apply", "adopt", "rollback", "move"];
 const CODES: &str = "Exit codes: 0 no changes, or applied; 1 failed; 2 changes; 3 needs approval; 4 denied; 5 stale.";
 const CHANGES: Code = Code::Usage;
 const NEEDS_APPROVAL: Code = Code::NotFound;
@@ -54,10 +60,17 @@ pub(super) enum Verb {
         /// Apply this plan; with DIR, only if the manifests still give it.
         #[arg(long, value_name = "HASH")]
         plan: Option<String>,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Apply manifests, and take over the objects that exist already.
     #[command(after_help = CODES)]
-    Adopt(Planning),
+    Adopt {
+        #[command(flatten)]
+        planning: Planning,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Approve a plan.
     Approve(Deciding),
     /// End a plan.
@@ -65,14 +78,23 @@ pub(super) enum Verb {
     /// Undo a plan, or give a resource an earlier version; the replaced version is pinned.
     #[command(after_help = CODES)]
     Rollback(Rollback),
+    /// Move a schedule to another provider: rewrite its manifest, and apply it.
+    #[command(after_help = CODES)]
+    Move(moving::Move),
     /// Write manifests of what exists.
     Export(export::Export),
     /// Stored plans.
     #[command(subcommand)]
     Plans(lists::Plans),
-    /// What manifests manage: versions, drift, held deletions.
+    /// What manifests manage: versions, health, evidence.
     #[command(subcommand)]
     Resource(lists::Resources),
+    /// Resources that differ from their manifests.
+    #[command(subcommand)]
+    Drift(health::Drift),
+    /// Resources for which nothing is sent until an operator decides.
+    #[command(subcommand)]
+    Quarantine(health::Quarantine),
     /// Rules for plans: list them, test one.
     #[command(subcommand)]
     Policy(lists::Policies),
@@ -137,6 +159,28 @@ pub(super) struct Rollback {
     /// Only show what would change.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+impl Rollback {
+    async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let (plan, resource) = match self.target.contains('/') {
+            true => (None, Some(self.target)),
+            false => (Some(self.target), None),
+        };
+        let body = CreateRollback {
+            plan,
+            resource,
+            version: self.to,
+        };
+        let plan = client.create_rollback(&body, self.dry_run).await?.value;
+        if self.dry_run {
+            return Ok(told(&plan, Form::Text, output));
+        }
+        let plan = applied(plan, client).await?;
+        self.wait.told(&plan, Form::Text, client, output).await
+    }
 }
 
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
@@ -147,43 +191,19 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let plan = planning.plan(client, is_diff).await?;
             return Ok(told(&plan, planning.format, output));
         }
-        Verb::Apply { planning, plan } => return planning.apply(plan, client, output).await,
-        Verb::Adopt(planning) => {
-            return Planning {
-                adopt: true,
-                ..planning
-            }
-            .apply(None, client, output)
-            .await;
+        Verb::Apply {
+            planning,
+            plan,
+            wait,
+        } => return planning.apply(plan, &wait, client, output).await,
+        Verb::Adopt { mut planning, wait } => {
+            planning.adopt = true;
+            return planning.apply(None, &wait, client, output).await;
         }
-        Verb::Rollback(Rollback {
-            target,
-            to,
-            dry_run,
-        }) => {
-            let (plan, resource) = if target.contains('/') {
-                (None, Some(target))
-            } else {
-                (Some(target), None)
-            };
-            let plan = client
-                .create_rollback(
-                    &CreateRollback {
-                        plan,
-                        resource,
-                        version: to,
-                    },
-                    dry_run,
-                )
-                .await?
-                .value;
-            let plan = if dry_run {
-                plan
-            } else {
-                applied(plan, client).await?
-            };
-            return Ok(told(&plan, Form::Text, output));
-        }
+        Verb::Rollback(rollback) => return rollback.run(client, output).await,
+        Verb::Move(it) => return it.run(client, output).await,
+        Verb::Drift(verb) => return verb.run(client, output).await,
+        Verb::Quarantine(verb) => return verb.run(client, output).await,
         Verb::Approve(deciding) => client.approve_plan(&deciding.body()).await?,
         Verb::Reject(deciding) => client.reject_plan(&deciding.body()).await?,
         Verb::Export(export) => return export.run(client, output).await,
@@ -246,6 +266,7 @@ impl Planning {
     async fn apply(
         &self,
         hash: Option<String>,
+        wait: &Wait,
         client: &Client,
         output: &Output,
     ) -> Result<Code, Failure> {
@@ -259,7 +280,7 @@ impl Planning {
                 carry_out(hash, client).await?
             }
         };
-        Ok(told(&plan, self.format, output))
+        wait.told(&plan, self.format, client, output).await
     }
 }
 

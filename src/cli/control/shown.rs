@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 
 use crate::cli::output::Output;
-use punctual_wire::{ChangeAction, Json, Plan, PlanChange, PlanStatus, PolicyFinding};
+use punctual_wire::{ChangeAction, Plan, PlanChange, PlanField, PlanStatus, PolicyFinding};
 
 /// Comments on pull requests end at 65,536 characters.
 const MARKDOWN_BYTES: usize = 59_000;
@@ -53,29 +53,30 @@ fn change(plan: &Plan, change: &PlanChange) -> Vec<String> {
         }
         ChangeAction::Release => return vec![format!("- {name} (release: it stays, unmanaged)")],
         ChangeAction::Create | ChangeAction::Restore => format!("+ {name} ({action})"),
+        ChangeAction::Update if change.fields.iter().any(|field| field.path == "provider") => {
+            format!("~ {name} (move)")
+        }
         ChangeAction::Adopt | ChangeAction::Update => format!("~ {name} ({action})"),
     };
-    let text = |value: &Json| {
-        if value.is_null() {
-            "(default)".to_owned()
-        } else {
-            value.text().to_owned()
-        }
-    };
-    let fields = change.fields.iter().map(|field| match change.action {
-        _ if field.hidden => format!(
-            "    {}: (hidden: the token does not see payloads)",
-            field.path
-        ),
-        ChangeAction::Create => format!("    {}: {}", field.path, text(&field.after)),
-        _ => format!(
-            "    {}: {} -> {}",
-            field.path,
-            text(&field.before),
-            text(&field.after)
-        ),
-    });
+    let is_new = change.action == ChangeAction::Create;
+    let fields = change.fields.iter().map(|one| field(one, is_new));
     [head].into_iter().chain(fields).collect()
+}
+
+pub(super) fn field(field: &PlanField, is_new: bool) -> String {
+    let [before, after] = [&field.before, &field.after].map(|value| {
+        if value.is_null() {
+            "(default)"
+        } else {
+            value.text()
+        }
+    });
+    let path = &field.path;
+    match (field.hidden, is_new) {
+        (true, _) => format!("    {path}: (hidden: the token does not see payloads)"),
+        (_, true) => format!("    {path}: {after}"),
+        _ => format!("    {path}: {before} -> {after}"),
+    }
 }
 
 fn remarks(plan: &Plan) -> impl Iterator<Item = String> {

@@ -72,6 +72,9 @@ impl Page<'_> {
             ConcernObject::Schedule => (format!("/t/{tenant}/schedules/{id}"), "Open"),
             ConcernObject::Queue => (format!("/queues/{id}"), "Why"),
             ConcernObject::Operation => (format!("/operations/{id}"), "Open"),
+            ConcernObject::Resources => (format!("/drift?sync={id}"), "Look"),
+            ConcernObject::Provider => (format!("/drift?provider={id}"), "Look"),
+            ConcernObject::Plans => ("/plans".to_owned(), "Look"),
         }
     }
 

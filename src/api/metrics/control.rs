@@ -1,0 +1,118 @@
+//! Metrics of the control plane. They are read off the replicated state, so every node shows the same.
+//!
+//! Callers: `/metrics`, and the overview. Invariant: counting walks all managed resources, and takes at most a twentieth of
+//! the time however often it is asked for.
+
+use std::sync::Arc;
+
+use crate::Api;
+use crate::problem::Error;
+use punctual_leader::metric::{Figure, Value};
+use punctual_wire::{BrakeState, ControlSummary};
+
+/// A count is kept for so many times the time that it took.
+const KEPT: u64 = 20;
+
+/// The latest count, and until when it serves, by the monotonic clock.
+pub(super) type Counted = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
+
+punctual_leader::metrics! {
+    /// Metrics of manifests, plans and providers.
+    ControlMetric {
+        Resources: Gauge "resources" Count ["sync"]
+            "Managed resources by their sync state."
+            => "`failed` and `quarantined` wait for a person; `unknown` resolves itself. `punctual drift list` says what to do.";
+        DriftAge: Gauge "drift_age_seconds" Seconds []
+            "Age of the oldest drift that is not ignored."
+            => "Look at it above an hour: `punctual drift fix` or `accept`.";
+        Backlog: Gauge "steps_due" Count []
+            "Operations on resources whose step is due.";
+        BacklogAge: Gauge "step_due_age_seconds" Seconds []
+            "How long the oldest step has been due."
+            => "Look at it above 15 minutes: a provider is down, paused or has no worker, or a policy holds the step back.";
+        UnknownAge: Gauge "step_unknown_age_seconds" Seconds []
+            "Age of the oldest call to a provider whose outcome is unknown."
+            => "Page above 5 minutes: the provider cannot be read, and a job may be in either state.";
+        Awaiting: Gauge "plans_awaiting_approval" Count []
+            "Plans that wait for approval.";
+        ApprovalAge: Gauge "plan_approval_age_seconds" Seconds []
+            "Age of the oldest plan that waits for approval.";
+        Denials: Gauge "policy_denials" Count ["rule"]
+            "Plans of the last hour, and operations, that a policy denies; a rule appears while it denies any.";
+        Stale: Gauge "provider_stale" Count ["provider"]
+            "1 if the provider's last scan was incomplete, or none was complete for three scan periods."
+            => "At 1 drift goes unnoticed. `punctual provider list` says why.";
+        ScanAge: Gauge "provider_scan_age_seconds" Seconds ["provider"]
+            "Since the provider's last complete scan began; absent before the first.";
+        Braked: Gauge "provider_brake_engaged" Count ["provider"]
+            "1 while only probes go to the provider.";
+        Unmanaged: Gauge "provider_unmanaged_jobs" Count ["provider"]
+            "Jobs at the provider that have no manifest.";
+        Sent: Counter "provider_calls_total" Count ["provider"]
+            "Mutations that were allowed, since the provider was created. Every node shows all of them: take `max`.";
+        Throttled: Counter "provider_calls_throttled_total" Count ["provider"]
+            "Of these, the ones that the provider put off.";
+        Resolved: Counter "provider_calls_resolved_total" Count ["provider"]
+            "Of these, the ones whose answer was lost and whose outcome an observation told.";
+    }
+}
+
+impl Api {
+    /// Blocks, as [`Api::control_summary`] does.
+    pub(crate) fn recent_summary(&self) -> Result<Arc<ControlSummary>, Error> {
+        let (mut counted, clock) = (self.metrics.counted.lock(), self.runtime.clock());
+        let began = clock.monotonic().0;
+        if counted.1 <= began {
+            let summary = Arc::new(self.control_summary()?);
+            *counted = (
+                summary,
+                began + clock.monotonic().0.saturating_sub(began) * KEPT,
+            );
+        }
+        Ok(Arc::clone(&counted.0))
+    }
+
+    pub(super) fn control_figures(&self, all: &mut Vec<Figure>) -> Result<(), Error> {
+        use ControlMetric as M;
+        let (it, now) = (self.recent_summary()?, self.leader.now().shown());
+        for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
+            all.extend(
+                counts
+                    .iter()
+                    .map(|(label, count)| metric.figure(&[label], Value::Whole(*count))),
+            );
+        }
+        for (metric, value) in [
+            (M::DriftAge, Value::seconds(it.drift_age_ms)),
+            (M::Backlog, Value::Whole(it.backlog)),
+            (M::BacklogAge, Value::seconds(it.backlog_age_ms)),
+            (M::UnknownAge, Value::seconds(it.unknown_age_ms)),
+            (M::Awaiting, Value::Whole(it.awaiting_approval)),
+            (M::ApprovalAge, Value::seconds(it.approval_age_ms)),
+        ] {
+            all.push(metric.figure(&[], value));
+        }
+        for provider in &it.providers {
+            let label = &[provider.name.as_str()];
+            for (metric, value) in [
+                (M::Stale, provider.stale.into()),
+                (
+                    M::Braked,
+                    (provider.breaker == Some(BrakeState::Engaged)).into(),
+                ),
+                (M::Unmanaged, provider.unmanaged),
+                (M::Sent, provider.sent_total),
+                (M::Throttled, provider.throttled_total),
+                (M::Resolved, provider.resolved_total),
+            ] {
+                all.push(metric.figure(label, Value::Whole(value)));
+            }
+            all.extend(
+                provider
+                    .watermark
+                    .map(|at| M::ScanAge.figure(label, Value::seconds(now.since(at.0).0))),
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,327 @@
+//! `punctual drift …`, `punctual quarantine …`, and the verbs of `resource` about health and operations.
+
+use clap::{Args, Subcommand};
+
+use super::shown::{self, Form};
+use super::waiting::Wait;
+use super::{applied, coded};
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::occurrence::{age, shown as time};
+use crate::cli::output::Output;
+use crate::cli::paging::{self, PageArgs};
+use punctual_client::{AuditFilter, Client, DriftFilter};
+use punctual_wire::{
+    AuditRecord, Instant, ResourceAction, ResourceHealth, ResourceOperation, SteerResource,
+    StepStatus, SyncState,
+};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Which {
+    /// Kind and name, such as Schedule/billing/close-day.
+    resource: String,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Steering {
+    #[command(flatten)]
+    which: Which,
+    /// Why, for the audit log.
+    #[arg(long, short = 'm', value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Selection {
+    /// Only of this collection.
+    #[arg(long, short, value_name = "NAME")]
+    collection: Option<String>,
+    /// Only at this provider.
+    #[arg(long, value_name = "NAME")]
+    provider: Option<String>,
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Drift {
+    /// Show the resources that are not in sync.
+    #[command(alias = "ls")]
+    List {
+        #[command(flatten)]
+        selection: Selection,
+        /// Only in this state, such as drifted, missing or unknown.
+        #[arg(long, value_name = "STATE")]
+        sync: Option<String>,
+    },
+    /// Show how one differs from its manifest.
+    Show(Which),
+    /// Bring a job back to its manifest, or try a failed operation again.
+    Fix(Steering),
+    /// Make what was observed the next version, by a plan.
+    #[command(after_help = super::CODES)]
+    Accept {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Quarantine {
+    /// Show what is quarantined, and why.
+    #[command(alias = "ls")]
+    List(Selection),
+    /// End the quarantine of one, and bring its job back to its manifest.
+    Resolve(Steering),
+}
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Health {
+    /// Show whether all of them, or one, are as their manifests say.
+    Health {
+        /// Kind and name, such as Schedule/billing/close-day.
+        #[arg(conflicts_with_all = ["collection", "provider"])]
+        resource: Option<String>,
+        #[command(flatten)]
+        selection: Selection,
+    },
+    /// Show each call to the provider and its outcome, newest first.
+    Evidence {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Observe its job now.
+    Reconcile(Steering),
+    /// Send nothing to its provider; its job keeps running, and drift is still recorded.
+    Pause {
+        #[command(flatten)]
+        steering: Steering,
+        /// When the pause ends [default: in 24 hours].
+        #[arg(long, value_name = "TIME")]
+        until: Option<Instant>,
+    },
+    /// End the pause.
+    Resume(Steering),
+    /// Approve an operation that newer policies hold back.
+    Approve(Steering),
+    /// Take back the move that is under way.
+    Undo(Steering),
+    /// Give its operation up, and leave the provider as it is.
+    Abandon(Steering),
+}
+
+impl Drift {
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        match self {
+            Self::List { selection, sync } => selection.list(sync.as_deref(), client, output).await,
+            Self::Show(which) => which.show(client, output).await,
+            Self::Fix(it) => it.steer(ResourceAction::Repair, None, client, output).await,
+            Self::Accept { which, wait } => {
+                which.accept(&wait, client, output).await.map_err(coded)
+            }
+        }
+    }
+}
+
+impl Quarantine {
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        match self {
+            Self::List(selection) => {
+                selection
+                    .list(Some(SyncState::Quarantined.as_str()), client, output)
+                    .await
+            }
+            Self::Resolve(it) => it.steer(ResourceAction::Repair, None, client, output).await,
+        }
+    }
+}
+
+impl Health {
+    pub(super) async fn run(&self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let (it, action, until) = match self {
+            Self::Health {
+                resource,
+                selection,
+            } => {
+                return match resource.clone() {
+                    Some(resource) => Which { resource }.show(client, output).await,
+                    None => selection.list(Some("all"), client, output).await,
+                };
+            }
+            Self::Evidence { which, page } => return which.evidence(page, client, output).await,
+            Self::Reconcile(it) => (it, ResourceAction::Reconcile, None),
+            Self::Pause { steering, until } => (steering, ResourceAction::Pause, *until),
+            Self::Resume(it) => (it, ResourceAction::Resume, None),
+            Self::Approve(it) => (it, ResourceAction::Approve, None),
+            Self::Undo(it) => (it, ResourceAction::Undo, None),
+            Self::Abandon(it) => (it, ResourceAction::Abandon, None),
+        };
+        it.steer(action, until, client, output).await
+    }
+}
+
+impl Steering {
+    async fn steer(
+        &self,
+        action: ResourceAction,
+        until: Option<Instant>,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let body = SteerResource {
+            action: Some(action),
+            until,
+            reason: self.reason.clone(),
+        };
+        let answer = client.steer_resource(&self.which.resource, &body).await?;
+        output.answer(&answer, |it| record(it, output));
+        Ok(Code::Ok)
+    }
+}
+
+impl Selection {
+    async fn list(
+        &self,
+        sync: Option<&str>,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let filter = DriftFilter {
+            collection: self.collection.as_deref(),
+            provider: self.provider.as_deref(),
+            sync,
+        };
+        let fetch = |size, cursor: Option<String>| async move {
+            client
+                .list_drift(filter, Some(size), cursor.as_deref())
+                .await
+        };
+        let row = |it: &ResourceHealth| {
+            let open = it
+                .operation
+                .as_ref()
+                .filter(|it| it.status != StepStatus::Succeeded);
+            vec![
+                it.resource.clone(),
+                it.provider.clone(),
+                it.version.to_string(),
+                it.sync.as_str().to_owned(),
+                age(it.since()),
+                it.action
+                    .clone()
+                    .or_else(|| open.map(ToString::to_string))
+                    .unwrap_or_default(),
+            ]
+        };
+        let headings = ["RESOURCE", "PROVIDER", "VERSION", "SYNC", "AGE", "ACTION"];
+        paging::list(&self.page, output, &headings, fetch, row).await?;
+        Ok(Code::Ok)
+    }
+}
+
+impl Which {
+    async fn show(&self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let answer = client.get_resource_health(&self.resource).await?;
+        output.answer(&answer, |it| record(it, output));
+        Ok(Code::Ok)
+    }
+
+    async fn accept(&self, wait: &Wait, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let plan = applied(client.accept_drift(&self.resource).await?.value, client).await?;
+        let code = wait.told(&plan, Form::Text, client, output).await?;
+        output.note("make the same change in its manifest, or the next apply undoes it");
+        Ok(code)
+    }
+
+    async fn evidence(
+        &self,
+        page: &PageArgs,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let fetch = |size, cursor| {
+            let filter = AuditFilter {
+                id: Some(self.resource.clone()),
+                page_size: Some(size),
+                cursor,
+                ..AuditFilter::default()
+            };
+            async move { client.list_audit(&filter).await }
+        };
+        let row = |it: &AuditRecord| {
+            vec![
+                it.at.to_string(),
+                it.actor.clone(),
+                it.action.clone(),
+                it.reason.clone().unwrap_or_default(),
+            ]
+        };
+        paging::list(page, output, &["AT", "WHO", "WHAT", "DETAIL"], fetch, row).await?;
+        Ok(Code::Ok)
+    }
+}
+
+fn operation_facts(it: &ResourceOperation) -> [(&'static str, String); 8] {
+    let number = |count: u32| {
+        if count > 0 {
+            count.to_string()
+        } else {
+            String::new()
+        }
+    };
+    let names: Vec<&str> = it.approvals.iter().map(|one| one.by.as_str()).collect();
+    [
+        ("operation", it.to_string()),
+        ("plan", it.plan_id.clone()),
+        ("next step at", time(it.next_at)),
+        ("approved by", names.join(", ")),
+        ("approvals missing", number(it.approvals_missing)),
+        ("cut at", time(it.cut_at)),
+        ("runs missed", number(it.missed)),
+        ("last error", it.last_error.clone().unwrap_or_default()),
+    ]
+}
+
+fn record(it: &ResourceHealth, output: &Output) {
+    let (by, at) = (&it.updated.by, it.updated.at);
+    let mut facts = vec![
+        ("resource", it.resource.clone()),
+        ("provider", it.provider.clone()),
+        ("sync", it.sync.as_str().to_owned()),
+        ("action", it.action.clone().unwrap_or_default()),
+        ("desired", format!("version {} by {by} at {at}", it.version)),
+    ];
+    if let Some(seen) = &it.observed {
+        let fresh = if it.fresh { "fresh" } else { "not fresh" };
+        let text = seen.updated_at.map(|at| {
+            format!(
+                "at {at}, {fresh}; last verified: version {}",
+                seen.observed_version
+            )
+        });
+        facts.push(("job", seen.external_name.clone()));
+        facts.push(("observed", text.unwrap_or_else(|| "never".to_owned())));
+    }
+    facts.extend(it.operation.iter().flat_map(operation_facts));
+    facts.extend(
+        it.quarantine
+            .map(|cause| ("quarantine", cause.as_str().to_owned())),
+    );
+    facts.push(("paused until", time(it.paused_until)));
+    facts.extend((it.flaps > 0).then(|| ("repairs", format!("{} in the last hour", it.flaps))));
+    if let Some(drift) = &it.drift {
+        let (kind, class) = (drift.kind.as_str(), drift.class.as_str());
+        facts.push((
+            "drift",
+            format!("{kind} since {}, class {class}", drift.since),
+        ));
+    }
+    output.record(&facts);
+    for field in it.drift.iter().flat_map(|drift| &drift.fields) {
+        output.line(&shown::field(field, false));
+    }
+}

@@ -1,0 +1,250 @@
+//! `punctual move`: rewrites a manifest for another provider, and applies it.
+//!
+//! Invariants: the file changes with the resource, or the next apply would move it back. It changes only if the server takes
+//! the plan.
+
+use std::fs;
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::export::yaml;
+use super::files::Manifests;
+use super::shown::Form;
+use super::waiting::Wait;
+use super::{applied, providers, told};
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::crontab::{self, Dialect, Flavour, Options, UserColumn};
+use punctual_base::time::Millis;
+use punctual_client::Client;
+use punctual_model::control::NATIVE;
+use punctual_wire::{
+    CreatePlan, Json, Manifest, PlanStatus, ProviderSpec, ProviderType, ResourceKind,
+};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Move {
+    /// A YAML file with the manifest of one managed schedule. Only the comments at its top are kept.
+    file: PathBuf,
+    /// Where it is to run; `native` is this scheduler.
+    #[arg(long, value_name = "PROVIDER")]
+    to: String,
+    /// Its queue in this scheduler [default: the name of its present provider].
+    #[arg(long)]
+    queue: Option<String>,
+    /// From pg_cron: how psql reaches the database. Leave passwords in ~/.pgpass [default: service=PROVIDER].
+    #[arg(long, value_name = "CONNINFO")]
+    database: Option<String>,
+    /// Only show what would change.
+    #[arg(long)]
+    dry_run: bool,
+    /// Rewrite the file and apply nothing, for a pull request.
+    #[arg(long, conflicts_with = "dry_run")]
+    edit_only: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+/// Type and time zone of a provider; `None` for this scheduler.
+async fn place(client: &Client, name: &str) -> Result<Option<(ProviderType, String)>, Failure> {
+    if name == NATIVE {
+        return Ok(None);
+    }
+    let kind = providers::named(client, name).await?.kind;
+    let row = client
+        .get_resource(&format!("Provider/{name}"))
+        .await?
+        .value;
+    let spec: ProviderSpec = row.desired_state.spec.parse().unwrap_or_default();
+    Ok(Some((
+        kind,
+        spec.time_zone.unwrap_or_else(|| "UTC".to_owned()),
+    )))
+}
+
+/// As `import crontab` reads the line, but a run waits for its worker: a move loses none.
+fn of_crontab(job: &Value, time_zone: &str, queue: &str) -> Result<Value, String> {
+    let [cron, user, command] =
+        ["cron", "user", "command"].map(|field| job[field].as_str().unwrap_or_default());
+    let options = Options {
+        user_column: UserColumn::Yes,
+        flavour: Some(Flavour::Debian),
+        dialect: Dialect::Unix,
+        path: None,
+        time_zone,
+    };
+    let mut read = crontab::plan(
+        format!("{cron} {user} {command}\n").as_bytes(),
+        &options,
+        &|_, _| Ok(()),
+    );
+    let Some(mut line) = read.jobs.pop() else {
+        return Err(read.refusals.pop().map(|it| it.reason).unwrap_or_default());
+    };
+    line.env = serde_json::from_value(job["env"].clone()).unwrap_or_default();
+    let whole = line.schedule(queue, "", Millis(0));
+    let kept = ["rule", "kind", "queue", "payload", "requires", "retry"];
+    Ok(kept
+        .into_iter()
+        .map(|field| (field, whole[field].clone()))
+        .collect())
+}
+
+fn of_pg_cron(job: &Value, time_zone: &str, queue: &str, database: &str) -> Value {
+    json!({
+        "rule": {"cron": job["cron"], "time_zone": time_zone},
+        "kind": crontab::KIND,
+        "queue": queue,
+        "payload": {"argv": ["psql", "-X", "-d", database, "-c", job["sql"]]},
+        // As in pg_cron: one attempt, and one run at a time.
+        "retry": {"max_attempts": 1},
+        "overlap": {"policy": "buffer"},
+    })
+}
+
+impl Move {
+    fn by_hand(&self, why: &str) -> Failure {
+        Failure::usage(format!(
+            "{}: {why}; to move it, give its manifest `provider: {}` and a spec for that provider, and apply it",
+            self.file.display(),
+            self.to
+        ))
+    }
+
+    async fn translated(
+        &self,
+        old: &Manifest,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Manifest, Failure> {
+        let from = old.provider.as_deref().unwrap_or(NATIVE);
+        let (job, queue) = (
+            old.spec.parse::<Value>().unwrap_or_default(),
+            self.queue.as_deref().unwrap_or(from),
+        );
+        let spec = match (place(client, from).await?, place(client, &self.to).await?) {
+            // The command is repeated after an approval.
+            _ if from == self.to => return Ok(old.clone()),
+            (source, target) if source == target => {
+                return Ok(Manifest {
+                    provider: Some(self.to.clone()),
+                    external_name: None,
+                    ..old.clone()
+                });
+            }
+            (Some((ProviderType::Crontab, zone)), None) => {
+                of_crontab(&job, &zone, queue).map_err(|why| self.by_hand(&why))?
+            }
+            (Some((ProviderType::PgCron, zone)), None) => {
+let database = self.database.clone().unwrap_or_else(|| format!("service={from}"));
+                output.note(&format!(
+                    "its worker must be able to run: psql -d '{database}'"
+                ));
+                of_pg_cron(&job, &zone, queue, &database)
+            }
+            _ => {
+                return Err(self.by_hand(&format!(
+                    "{from} and {} differ in type or time zone",
+                    self.to
+                )));
+            }
+        };
+        output.note(&format!(
+            "its runs will wait for: punctual worker --queue {queue} --run-payload-commands"
+        ));
+        Ok(Manifest {
+            spec: Json::from_stored(spec.to_string().as_bytes()),
+            provider: None,
+            external_name: None,
+            drift: None,
+            ignore_fields: None,
+            ..old.clone()
+        })
+    }
+
+    fn rewrite(&self, manifest: &Manifest) -> std::io::Result<()> {
+        let old = fs::read_to_string(&self.file)?;
+        let head = old
+            .split_inclusive('\n')
+            .take_while(|line| line.starts_with('#'));
+        fs::write(&self.file, head.collect::<String>() + &yaml(manifest))
+    }
+
+    pub(super) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let is_yaml = self
+            .file
+            .extension()
+            .is_some_and(|it| it == "yaml" || it == "yml");
+        let manifests = if is_yaml {
+            Manifests::read(&self.file)?.manifests
+        } else {
+            Vec::new()
+        };
+        let [
+            old @ Manifest {
+                kind: Some(ResourceKind::Schedule),
+                ..
+            },
+        ] = manifests.as_slice()
+        else {
+            return Err(self.by_hand("this is no YAML file with exactly one schedule"));
+        };
+        let row = client
+            .get_resource(&format!("Schedule/{}", old.name))
+            .await?
+            .value;
+        let new = self.translated(old, client, output).await?;
+        let body = CreatePlan {
+            collection: row.collection,
+            manifests: vec![new.clone()],
+            ..CreatePlan::default()
+        };
+        let mut plan = client
+            .create_plan(&body, self.dry_run || self.edit_only)
+            .await?
+            .value;
+        plan.kept.clear();
+        if !self.dry_run && plan.status != PlanStatus::Denied && new != *old {
+            let file = self.file.display();
+            self.rewrite(&new)
+                .map_err(|why| Failure::other(format!("{file} cannot be written: {why}")))?;
+            output.note(&format!("rewrote {file}; commit it"));
+        }
+        if self.dry_run || self.edit_only {
+            return Ok(told(&plan, Form::Text, output));
+        }
+        self.wait
+            .told(&applied(plan, client).await?, Form::Text, client, output)
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crontab_line_keeps_its_meaning() {
+        let job = json!({"cron": "5 4 * * *", "user": "www", "command": r"date +\%F%hello", "env": {"A": "1"}});
+        let spec = of_crontab(&job, "Europe/Oslo", "q").unwrap();
+        assert_eq!(
+            spec["payload"],
+            json!({"shell": "date +%F", "stdin": "hello\n", "user": "www", "env": {"A": "1"}})
+        );
+        assert_eq!(
+            spec["rule"],
+            json!({"cron": "5 4 * * *", "time_zone": "Europe/Oslo"})
+        );
+        assert!(
+            of_crontab(
+                &json!({"cron": "@reboot", "user": "www", "command": "x"}),
+                "UTC",
+                "q"
+            )
+            .is_err()
+        );
+    }
+}

@@ -1,0 +1,199 @@
+//! `punctual provider list|scan|pause|resume`, and a provider's unmanaged jobs as manifests for `export`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Subcommand;
+
+use super::lists::all;
+use crate::cli::args::{PauseArgs, ResumeArgs};
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::occurrence::age;
+use crate::cli::output::Output;
+use crate::cli::paging::{self, PageArgs};
+use punctual_client::Client;
+use punctual_wire::{Manifest, ProviderInstance, ResourceKind, limits};
+
+const SCAN_WAIT: Duration = Duration::from_secs(30);
+const HEADINGS: [&str; 7] = [
+    "PROVIDER",
+    "TYPE",
+    "STATE",
+    "BRAKE",
+    "SCANNED",
+    "UNMANAGED",
+    "ACTION",
+];
+
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum Providers {
+    /// Show them, and how they are doing.
+    #[command(alias = "ls")]
+    List(PageArgs),
+    /// Read all jobs of one now, and wait for the result.
+    Scan {
+        /// Its name.
+        provider: String,
+    },
+    /// Stop its steps and scans; its jobs keep running.
+    Pause {
+        /// Its name.
+        provider: String,
+        #[command(flatten)]
+        pause: PauseArgs,
+    },
+    /// End the pause.
+    Resume {
+        /// Its name.
+        provider: String,
+        #[command(flatten)]
+        resume: ResumeArgs,
+    },
+}
+
+fn row(it: &ProviderInstance) -> Vec<String> {
+    let state = match (it.paused, it.stale) {
+        (true, _) => "paused",
+        (_, true) => "stale",
+        _ => "active",
+    };
+    vec![
+        it.name.clone(),
+        it.kind.as_str().to_owned(),
+        state.to_owned(),
+        it.breaker.map_or("", |state| state.as_str()).to_owned(),
+        it.watermark
+            .map_or_else(|| "never".to_owned(), |at| age(Some(at)) + " ago"),
+        it.unmanaged.to_string(),
+        it.action.clone().unwrap_or_default(),
+    ]
+}
+
+pub(super) async fn named(client: &Client, name: &str) -> Result<ProviderInstance, Failure> {
+    let providers = all(async |size, cursor| client.list_providers(size, cursor).await).await?;
+    providers.into_iter().find(|it| it.name == name).ok_or_else(|| {
+        Failure::other(format!("there is no provider {name}; see `punctual provider list`, or apply a manifest of kind Provider"))
+    })
+}
+
+/// The provider after a complete scan.
+async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failure> {
+    let failed = |why: &str| Err(Failure::other(format!("{name} was not scanned: {why}")));
+    if named(client, name).await?.paused {
+        return failed(&format!(
+            "it is paused; `punctual provider resume {name}` ends that"
+        ));
+    }
+    let scan = client.scan_provider(name, SCAN_WAIT).await?.value;
+    let it = named(client, name).await?;
+    match &it.scan_error {
+        Some(why) => failed(&format!(
+            "{why}; check its settings in the configuration of `punctual provider run`"
+        )),
+        None if it.watermark < Some(scan.created_at) => failed(
+            "no worker reported in time; start `punctual provider run` with this provider in its configuration",
+        ),
+        None => Ok(it),
+    }
+}
+
+impl Providers {
+    pub(in crate::cli) async fn run(
+        self,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let it = match self {
+            Self::List(page) => {
+                let fetch = |size, cursor: Option<String>| async move {
+                    client.list_providers(Some(size), cursor.as_deref()).await
+                };
+                paging::list(&page, output, &HEADINGS, fetch, row).await?;
+                return Ok(Code::Ok);
+            }
+            Self::Scan { provider } => scanned(client, &provider).await?,
+            Self::Pause { provider, pause } => {
+                let queue = named(client, &provider).await?.queue;
+                client.pause_queue(&queue, &pause.body()).await?;
+                named(client, &provider).await?
+            }
+            Self::Resume { provider, resume } => {
+                let queue = named(client, &provider).await?.queue;
+                client.resume_queue(&queue, &resume.body()).await?;
+                named(client, &provider).await?
+            }
+        };
+        match output.is_json() {
+            true => output.json(&it),
+            false => output.table(&HEADINGS, &[row(&it)]),
+        }
+        Ok(Code::Ok)
+    }
+}
+
+/// A name that no resource in `taken` has: with that of another, a manifest would replace or move it.
+fn free_name(tenant: &str, text: &str, taken: &mut BTreeSet<String>) -> String {
+    let letter = |c: char| match c.is_ascii_alphanumeric() || "._".contains(c) {
+        true => c.to_ascii_lowercase(),
+        false => '-',
+    };
+    let room = limits::NAME_CHARACTERS.longest() - "-10000".len();
+    let stem: String = text.chars().map(letter).take(room).collect();
+    let (mut name, mut number) = (format!("{tenant}/{stem}"), 1);
+    while !taken.insert(format!("Schedule/{name}")) {
+        number += 1;
+        name = format!("{tenant}/{stem}-{number}");
+    }
+    name
+}
+
+/// Scans first: adopting an old observation would undo what was changed since.
+pub(super) async fn unmanaged(
+    providers: &[String],
+    mut taken: BTreeSet<String>,
+    client: &Client,
+    output: &Output,
+) -> Result<Vec<Manifest>, Failure> {
+    let mut manifests = Vec::new();
+    for provider in providers.iter().collect::<BTreeSet<_>>() {
+        scanned(client, provider).await?;
+        for job in
+            all(async |size, cursor| client.list_unmanaged_jobs(provider, size, cursor).await)
+                .await?
+        {
+            // Adopting it would start what does not run today.
+            let twin = (job.duplicate == Some(true)).then_some("another job has the same name");
+            if let Some(why) = job.problem.as_deref().or(twin) {
+                output.note(&format!("{provider}: {} is left out: {why}", job.name));
+                continue;
+            }
+            manifests.push(Manifest {
+                kind: Some(ResourceKind::Schedule),
+                name: free_name(
+                    client.tenant(),
+                    &format!("{provider}.{}", job.name),
+                    &mut taken,
+                ),
+                provider: Some(provider.clone()),
+                external_name: Some(job.name),
+                disabled: Some(!job.enabled),
+                spec: job.spec,
+                ..Manifest::default()
+            });
+        }
+    }
+    Ok(manifests)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_get_valid_names_of_their_own() {
+        let mut taken = BTreeSet::from(["Schedule/t/pg.a-b".to_owned()]);
+        let names = ["pg.A b", "pg.a/b", "pg.é"].map(|job| free_name("t", job, &mut taken));
+        assert_eq!(names, ["t/pg.a-b-2", "t/pg.a-b-3", "t/pg.-"]);
+    }
+}

@@ -1,0 +1,168 @@
+//! Follows an applied plan until its providers have carried it out.
+//!
+//! Invariant: it only reads. The operations go on whether or not anybody waits.
+
+use std::time::Duration;
+
+use clap::Args;
+use tokio::time::Instant;
+
+use super::lists::all;
+use super::shown::Form;
+use super::{CHANGES, told};
+use crate::cli::exit::Code;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::cli::progress::{PATIENCE, Progress, STEP};
+use punctual_client::{Client, DriftFilter, Error};
+use punctual_wire::{Plan, PlanStatus, ResourceHealth, Span, StepKind, StepPurpose, StepStatus};
+
+/// Resources that are named at the end.
+const SHOWN: usize = 20;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Wait {
+    /// How long to wait until providers have carried it out; 0s: not at all.
+    #[arg(
+        long,
+        value_name = "DURATION",
+        default_value = "3m",
+        env = "PUNCTUAL_APPLY_WAIT"
+    )]
+    wait: Span,
+}
+
+/// How far an operation is, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stand {
+    Failed,
+    UnderWay,
+    /// In effect; only a hold or a soak is left.
+    Resting,
+    Verified,
+}
+
+/// `None`: it has no operation of this plan. An empty plan answers for all that are open, so that a repeat waits again.
+fn stand(row: &ResourceHealth, plan: &Plan) -> Option<Stand> {
+    let it = row.operation.as_ref().filter(|it| match plan.status {
+        PlanStatus::Empty => it.status != StepStatus::Succeeded,
+        _ => it.plan_id == plan.plan_id,
+    })?;
+    Some(match (it.status, it.present_step()) {
+        _ if row.quarantine.is_some() || it.purpose == StepPurpose::Undo => Stand::Failed,
+        (StepStatus::Failed | StepStatus::Cancelled, _) => Stand::Failed,
+        (StepStatus::Succeeded, _) => Stand::Verified,
+        (_, Some(StepKind::Soak | StepKind::Delete)) if it.next_at.is_some() => Stand::Resting,
+        _ => Stand::UnderWay,
+    })
+}
+
+async fn look(
+    plan: &Plan,
+    sync: Option<&str>,
+    client: &Client,
+) -> Result<Vec<(Stand, ResourceHealth)>, Error> {
+    let filter = DriftFilter {
+        collection: Some(&plan.collection),
+        provider: None,
+        sync,
+    };
+    let rows = all(async |size, cursor| client.list_drift(filter, size, cursor).await).await?;
+    let mut rows: Vec<_> = rows
+        .into_iter()
+        .filter_map(|row| Some((stand(&row, plan)?, row)))
+        .collect();
+    rows.sort_by_key(|(stand, _)| *stand);
+    Ok(rows)
+}
+
+fn sentence(row: &ResourceHealth) -> String {
+    let mut text = format!("{} at {}", row.resource, row.provider);
+    if let Some(it) = &row.operation {
+        text += &format!(": {it}");
+        text.extend(it.cut_at.map(|at| format!("; cut at {at}")));
+        text.extend((it.missed > 0).then(|| format!("; {} runs missed", it.missed)));
+        text.extend(it.next_at.map(|at| format!("; next step at {at}")));
+        text.extend(it.last_error.iter().map(|why| format!("; {why}")));
+    }
+    text.extend(row.action.iter().map(|action| format!("; {action}")));
+    text
+}
+
+impl Wait {
+    /// Prints the plan, and if it is applied, what became of it at the providers.
+    pub(super) async fn told(
+        &self,
+        plan: &Plan,
+        form: Form,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let (code, wait) = (told(plan, form, output), self.wait.0.to_duration());
+        if code != Code::Ok
+            || wait.is_zero()
+            || client
+                .list_providers(Some(1), None)
+                .await?
+                .value
+                .items
+                .is_empty()
+        {
+            return Ok(code);
+        }
+        settled(plan, wait, client, output).await?;
+        // A move that was taken back is in sync again.
+        let rows = look(plan, Some("all"), client).await?;
+        let is_move =
+            |row: &ResourceHealth| row.operation.as_ref().is_some_and(|it| it.cut_at.is_some());
+        for (_, row) in rows
+            .iter()
+            .filter(|(stand, row)| *stand != Stand::Verified || is_move(row))
+            .take(SHOWN)
+        {
+            output.note(&sentence(row));
+        }
+        let (code, hint) = match rows.first() {
+            None => return Ok(code),
+            Some((Stand::Failed, _)) => (Code::Failed, "; see `punctual drift list`"),
+            Some((Stand::UnderWay, _)) => (
+                CHANGES,
+                "; the rest goes on while `punctual provider run` runs: see `punctual drift list`",
+            ),
+            Some(_) => (code, ""),
+        };
+        let done = rows
+            .iter()
+            .filter(|(stand, _)| *stand >= Stand::Resting)
+            .count();
+        output.note(&format!(
+            "providers: {done} of {} in effect{hint}",
+            rows.len()
+        ));
+        Ok(code)
+    }
+}
+
+async fn settled(
+    plan: &Plan,
+    wait: Duration,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Error> {
+    let (began, mut progress, mut said) = (Instant::now(), Progress::new(output), String::new());
+    while began.elapsed() < wait {
+        let mut rows = look(plan, None, client).await?;
+        rows.retain(|(stand, _)| *stand == Stand::UnderWay);
+        let Some(first) = rows.first().and_then(|(_, row)| row.operation.as_ref()) else {
+            break;
+        };
+        let text = format!("{} left; {first}", rows.len());
+        // The log of a CI job gets only what is new.
+        if began.elapsed() > PATIENCE && (output.redraws() || text != said) {
+            progress.show(None, &text);
+            said = text;
+        }
+        tokio::time::sleep((began.elapsed() / 4).clamp(STEP, PATIENCE)).await;
+    }
+    Ok(())
+}

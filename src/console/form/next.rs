@@ -1,0 +1,39 @@
+//! Where a form leads when its call has succeeded.
+
+use punctual_api::reply::Reply;
+use serde::Deserialize;
+
+use super::Doing;
+use crate::actions::Then;
+use crate::show::encoded;
+
+impl Doing<'_> {
+    pub(super) fn next(&self, reply: &Reply) -> String {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Made {
+            execution_id: Option<String>,
+            schedule_id: Option<String>,
+            operation: Option<String>,
+            plan_id: Option<String>,
+        }
+        let made = serde_json::from_slice::<Made>(&reply.body).unwrap_or_default();
+        let tenant = encoded(self.visitor.param("tenant").unwrap_or_default());
+        let place = |list: &str, id: Option<String>| {
+            id.map(|id| format!("/t/{tenant}/{list}/{}", encoded(&id)))
+        };
+        let next = match self.action.then {
+            Then::Back => None,
+            Then::Execution => place("executions", made.execution_id),
+            Then::Schedule => place("schedules", made.schedule_id),
+            Then::Operation => made
+                .operation
+                .map(|id| format!("/operations/{}", encoded(&id))),
+            Then::Plan => made.plan_id.map(|id| format!("/plans/{}", encoded(&id))),
+            Then::List(list) => Some(format!("/t/{tenant}/{list}")),
+        };
+        let next = next.unwrap_or_else(|| self.back().to_owned());
+        let joint = if next.contains('?') { '&' } else { '?' };
+        format!("{next}{joint}done={}", self.action.call)
+    }
+}

@@ -1,0 +1,158 @@
+//! Drift: is everything as its manifest says?
+
+use askama::Template;
+use punctual_api::reply::Reply;
+use punctual_wire::{
+    AuditRecord, ControlSummary, DriftKind, Page, ResourceHealth, StepPurpose, StepStatus,
+    SyncState,
+};
+
+use super::{List, drawn, list};
+use crate::frame::{Button, Frame};
+use crate::show::encoded;
+use crate::visitor::{Refused, Visitor};
+
+/// The worst first.
+const ORDER: [SyncState; SyncState::ALL.len()] = [
+    SyncState::Quarantined,
+    SyncState::Unknown,
+    SyncState::Failed,
+    SyncState::Missing,
+    SyncState::Duplicate,
+    SyncState::Drifted,
+    SyncState::Stale,
+    SyncState::Pending,
+    SyncState::Deleting,
+    SyncState::InSync,
+];
+/// Rows of the first page; the count of each state leads to all of its own.
+const WORST: usize = 50;
+
+#[derive(Template)]
+#[template(path = "drift.html")]
+struct All<'a> {
+    f: &'a Frame,
+    summary: &'a ControlSummary,
+    counts: Vec<(&'static str, u64)>,
+    list: List<ResourceHealth>,
+}
+
+pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
+    let summary: &ControlSummary = &visitor.get("/v1/drift:summary", &[]).await?;
+    let count = |state: &SyncState| {
+        Some((
+            state.as_str(),
+            *summary
+                .resources
+                .get(state.as_str())
+                .filter(|count| **count > 0)?,
+        ))
+    };
+    let counts: Vec<_> = ORDER.iter().filter_map(count).collect();
+    let mut rows: List<ResourceHealth> = list(
+        visitor,
+        "/v1/drift",
+        &["sync", "provider", "collection"],
+        &[],
+    )
+    .await?;
+    if rows.next.is_some() && !rows.is_filtered {
+        // The worst may be on any page.
+        (rows.items, rows.next, rows.goes_on) = (Vec::new(), None, false);
+        for (state, _) in &counts {
+            if rows.items.len() < WORST && *state != SyncState::InSync.as_str() {
+                rows.items.extend(
+                    list::<ResourceHealth>(visitor, "/v1/drift", &[], &[("sync", state)])
+                        .await?
+                        .items,
+                );
+            }
+        }
+        rows.items.truncate(WORST);
+    }
+    rows.items
+        .sort_by_key(|row| ORDER.iter().position(|state| *state == row.sync));
+    drawn(&All {
+        f: &Frame::new(visitor, "Drift", "Drift").await,
+        summary,
+        counts,
+        list: rows,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "resource.html")]
+struct One<'a> {
+    f: &'a Frame,
+    it: &'a ResourceHealth,
+    evidence: Vec<AuditRecord>,
+    actions: Vec<Button>,
+}
+
+fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
+    let resource = ("resource", it.resource.as_str());
+    let open = it
+        .operation
+        .as_ref()
+        .filter(|it| !matches!(it.status, StepStatus::Succeeded | StepStatus::Cancelled));
+    let (is_outside, is_stuck) = (
+        it.observed.is_some(),
+        matches!(it.sync, SyncState::Failed | SyncState::Quarantined),
+    );
+    let all = [
+        (
+            "repair",
+            "Repair",
+            is_stuck || (is_outside && it.drift.is_some() && open.is_none()),
+        ),
+        (
+            "approve",
+            "Approve",
+            open.is_some_and(|it| it.approvals_missing > 0),
+        ),
+        (
+            "undo",
+            "Undo the move",
+            open.is_some_and(|it| it.purpose == StepPurpose::Move),
+        ),
+        ("abandon", "Abandon", is_stuck && open.is_some()),
+        ("reconcile", "Observe now", is_outside),
+        (
+            "pause",
+            "Pause changes",
+            is_outside && it.paused_until.is_none(),
+        ),
+        ("resume", "Resume changes", it.paused_until.is_some()),
+    ];
+    let steering = all
+        .into_iter()
+        .filter(|(.., fits)| *fits)
+        .map(|(action, verb, _)| {
+            visitor
+                .button("steerResource", &[resource, ("/action", action)])
+                .named(verb)
+        });
+    let accept = it
+        .drift
+        .iter()
+        .filter(|drift| matches!(drift.kind, DriftKind::Modified | DriftKind::Disabled));
+    accept
+        .map(|_| visitor.button("acceptDrift", &[resource]))
+        .chain(steering)
+        .collect()
+}
+
+pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
+    let it: &ResourceHealth = &visitor
+        .get(&format!("/v1/resources/{}/health", encoded(name)), &[])
+        .await?;
+    let evidence: Option<Page<AuditRecord>> = visitor
+        .try_get("/v1/audit", &[("id", name), ("page_size", "20")])
+        .await;
+    drawn(&One {
+        f: &Frame::new(visitor, "Drift", name).await.every(5),
+        evidence: evidence.map(|page| page.items).unwrap_or_default(),
+        actions: actions(visitor, it),
+        it,
+    })
+}

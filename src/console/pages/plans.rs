@@ -1,0 +1,84 @@
+//! Plans: what would change, and may it?
+
+use askama::Template;
+use punctual_api::reply::Reply;
+use punctual_wire::{Plan, PlanChange, PlanDecision, PlanStatus};
+
+use super::{List, drawn, list};
+use crate::frame::{Button, Frame};
+use crate::show::encoded;
+use crate::visitor::{Refused, Visitor};
+
+#[derive(Template)]
+#[template(path = "plans.html")]
+struct All<'a> {
+    f: &'a Frame,
+    list: List<Plan>,
+}
+
+pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
+    drawn(&All {
+        list: list(visitor, "/v1/plans", &["collection"], &[]).await?,
+        f: &Frame::new(visitor, "Plans", "Plans").await,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "plan.html")]
+struct One<'a> {
+    f: &'a Frame,
+    it: &'a Plan,
+    list: List<PlanChange>,
+    actions: Vec<Button>,
+    /// Somebody else has to approve it.
+    is_own: bool,
+}
+
+/// Only the policies know whether an author may approve, so a dry run asks them.
+async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
+    let body = PlanDecision {
+        plan_hash: it.plan_hash.clone(),
+        reason: None,
+    };
+    let (path, body) = (
+        format!("/v1/plans/{}:approve", it.plan_id),
+        serde_json::to_vec(&body).unwrap_or_default(),
+    );
+    visitor.may("approvePlan")
+        && visitor
+            .call("POST", (&path, &[("dry_run", "true")]), &[], body.into())
+            .await
+            .status
+            < 300
+}
+
+pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
+    let path = format!("/v1/plans/{}", encoded(name));
+    let it: &Plan = &visitor.get(&path, &[]).await?;
+    // Its buttons depend on who looks, and refreshes are shared.
+    let f = &Frame::new(visitor, "Plans", format!("Plan {}", it.plan_id))
+        .await
+        .every(0);
+    let is_own = it.status == PlanStatus::AwaitingApproval
+        && f.who.as_ref() == Some(&it.author.by)
+        && !author_may_approve(visitor, it).await;
+    let calls: &[&str] = match it.status {
+        PlanStatus::AwaitingApproval if !is_own => &["approvePlan", "rejectPlan"],
+        PlanStatus::AwaitingApproval => &["rejectPlan"],
+        PlanStatus::Approved | PlanStatus::Applying | PlanStatus::AwaitingWindow => {
+            &["applyPlan", "rejectPlan"]
+        }
+        _ => &[],
+    };
+    let named = [("plan", it.plan_id.as_str()), ("/plan_hash", &it.plan_hash)];
+    drawn(&One {
+        list: list(visitor, &format!("{path}/changes"), &[], &[]).await?,
+        actions: calls
+            .iter()
+            .map(|call| visitor.button(call, &named))
+            .collect(),
+        f,
+        it,
+        is_own,
+    })
+}
