@@ -212,7 +212,7 @@ pub(super) enum Noun {
     /// Run a command for every execution of a queue; see and drain workers.
     #[command(alias = "workers")]
     Worker(Box<workers::Words>),
-    /// Be the worker of a provider: pg_cron, a host's cron, an HTTP service.
+    /// Other systems that run schedules: pg_cron, a host's cron, an HTTP service.
     #[command(subcommand)]
     Provider(super::provide::Verb),
     /// Who may call, and what: tokens and their roles.

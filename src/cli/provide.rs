@@ -23,6 +23,8 @@ pub(super) enum Verb {
     },
     /// Check that a provider of your own keeps the contract; needs no server.
     Test(Test),
+    #[command(flatten)]
+    Operate(super::control::providers::Providers),
 }
 
 pub(super) async fn run(
@@ -32,6 +34,7 @@ pub(super) async fn run(
 ) -> Result<Code, Failure> {
     match verb {
         Verb::Run { config } => serve(&config, connection, output).await,
+        Verb::Operate(verb) => verb.run(&connection.client()?, output).await,
         Verb::Test(test) => kit::run(&test, output).await,
     }
 }

@@ -15,7 +15,8 @@ use punctual_api::control::schema::json_schema;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
 use punctual_calendar::ZoneData;
-use punctual_wire::{FieldError, Manifest, limits};
+use punctual_model::control::{ResourceKind, ResourceName};
+use punctual_wire::{FieldError, Manifest, ProviderSpec, limits};
 
 /// Ends circles of links too.
 const DEPTH_MAX: usize = 32;
@@ -157,6 +158,15 @@ pub(super) fn validate(dir: Option<&Path>, output: &Output) -> Result<Code, Fail
             // Only the server knows which days a calendar excludes.
             .filter(|defined| defined.spec.rule.calendars.is_empty())
             .map(|defined| defined.compiled);
+        // The time zone of a job is in the manifest of its provider.
+        let rule = rule.filter(|_| state.foreign.is_none()).or_else(|| {
+            let (_, provider) =
+                all.get(&ResourceName::new(ResourceKind::Provider, &state.provider))?;
+            let provider: ProviderSpec = serde_json::from_str(&provider.spec).ok()?;
+            checker
+                .job_rule(&state.spec, provider.time_zone.as_deref())
+                .ok()?
+        });
         let next = |after: &Timestamp| Some(rule.as_ref()?.next(*after)?.nominal);
         let times = std::iter::successors(next(&now), next).take(OCCURRENCES_SHOWN);
         (

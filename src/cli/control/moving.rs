@@ -139,7 +139,10 @@ impl Move {
                 of_crontab(&job, &zone, queue).map_err(|why| self.by_hand(&why))?
             }
             (Some((ProviderType::PgCron, zone)), None) => {
-let database = self.database.clone().unwrap_or_else(|| format!("service={from}"));
+                let database = self
+                    .database
+                    .clone()
+                    .unwrap_or_else(|| format!("service={from}"));
                 output.note(&format!(
                     "its worker must be able to run: psql -d '{database}'"
                 ));
@@ -159,6 +162,7 @@ let database = self.database.clone().unwrap_or_else(|| format!("service={from}")
             spec: Json::from_stored(spec.to_string().as_bytes()),
             provider: None,
             external_name: None,
+            disabled: old.disabled.filter(|is_disabled| *is_disabled),
             drift: None,
             ignore_fields: None,
             ..old.clone()

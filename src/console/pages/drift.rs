@@ -132,10 +132,9 @@ fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
                 .button("steerResource", &[resource, ("/action", action)])
                 .named(verb)
         });
-    let accept = it
-        .drift
-        .iter()
-        .filter(|drift| matches!(drift.kind, DriftKind::Modified | DriftKind::Disabled));
+    let accept = it.drift.iter().filter(|drift| {
+        is_outside && matches!(drift.kind, DriftKind::Modified | DriftKind::Disabled)
+    });
     accept
         .map(|_| visitor.button("acceptDrift", &[resource]))
         .chain(steering)
