@@ -91,7 +91,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
         Some(why) => failed(&format!(
             "{why}; check its settings in the configuration of `punctual provider run`"
         )),
-        None if it.watermark < Some(scan.created_at) => failed(
+        None if it.watermark < scan.created_at => failed(
             "no worker reported in time; start `punctual provider run` with this provider in its configuration",
         ),
         None => Ok(it),
