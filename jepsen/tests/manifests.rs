@@ -222,6 +222,7 @@ async fn a_job_is_exported_adopted_repaired_and_moved_and_apply_says_how_it_ende
         quiet().await.expect("a port"),
     );
     let script = r#"
+        set -o pipefail
         edit() { curl -fsS $A/jobs/Old | sed "$1" | curl -fsS -X PUT -H "idempotency-key: $1" -H content-type:application/json -d @- $A/jobs/Old; }
         becomes() { for _ in $(seq 600); do punctual drift show $R | grep "^sync  *$1" && return; sleep 0.2; done; false; }
         R=Schedule/default/a.old F=jobs/schedule/default/a.old.yaml
@@ -246,7 +247,7 @@ async fn a_job_is_exported_adopted_repaired_and_moved_and_apply_says_how_it_ende
         punctual quarantine list | grep $R
         punctual quarantine resolve $R; becomes in_sync
         edit s/one/six/; punctual resource reconcile $R; becomes quarantined
-        punctual drift accept $R
+        punctual drift accept $R | grep 'spec.task: "one" -> "six"'
         punctual diff jobs -c c # exit code 2
         sed -i s/one/six/ $F
         punctual move $F --to native # exit code 1

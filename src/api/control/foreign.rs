@@ -371,6 +371,12 @@ impl Review {
         {
             before.disabled = !job.enabled;
         }
+        // Drift is accepted. Compared with the job, reviewers would be shown no difference.
+        if change.before == change.after
+            && let Some(row) = registry.resource(name)?
+        {
+            change.before = Some(row.desired);
+        }
         check_abilities(kind, after)
     }
 }
