@@ -205,6 +205,49 @@ async fn a_plan_shows_the_defaults_of_a_queue_and_an_export_keeps_its_meaning() 
     );
 }
 
+/// `$A` and `$B` are HTTP providers.
+const LIFE_OF_A_JOB: &str = r#"
+    set -o pipefail
+    edit() { curl -fsS $A/jobs/Old | sed "$1" | curl -fsS -X PUT -H "idempotency-key: $1" -H content-type:application/json -d @- $A/jobs/Old; }
+    becomes() { for _ in $(seq 600); do punctual drift show $R | grep "^sync  *$1" && return; sleep 0.2; done; false; }
+    R=Schedule/default/a.old F=jobs/schedule/default/a.old.yaml
+    curl -fsS -X PUT $A/jobs/Old -H idempotency-key:0 -H content-type:application/json -d '{"spec": {"task": "one"}, "enabled": true, "fence": 1, "version": 1}'
+    printf -- '- {kind: Provider, name: %s, spec: {type: http, settle: 0s}}\n' a b > platform
+    echo '- {kind: Schedule, name: default/new, provider: b, spec: {task: new}}' >> platform
+    punctual apply platform -c platform --wait 100ms # exit code 2
+    punctual apply platform -c platform --wait 100ms # exit code 2
+    test -z "$(punctual export own)"
+    printf '%s = {type = "http", url = "%s"}\n' a $A b $B > providers.toml
+    "$BIN" provider run --config providers.toml >&2 &
+    trap "kill -KILL $!" EXIT
+    punctual apply platform -c platform
+    punctual provider pause a
+    punctual export jobs --provider a # exit code 1
+    punctual provider resume a
+    punctual export jobs --provider a
+    echo 'drift: quarantine' >> $F
+    punctual adopt jobs -c c
+    edit s/one/two/; punctual provider scan a; becomes quarantined
+    punctual drift show $R | grep 'spec.task: "one" -> "two"'
+    punctual quarantine list | grep $R
+    punctual quarantine resolve $R; becomes in_sync
+    sed -i s/quarantine/approval/ $F; punctual apply jobs -c c
+    edit s/one/six/; punctual resource reconcile $R; becomes drifted
+    punctual drift accept $R | grep 'spec.task: "one" -> "six"'
+    punctual diff jobs -c c # exit code 2
+    sed -i s/one/six/ $F
+    punctual move $F --to native # exit code 1
+    punctual move $F --to b --dry-run # exit code 2
+    punctual diff jobs -c c
+    punctual move $F --to b 2>&1 | grep 'step 5 of 6.*cut at'
+    punctual diff jobs -c c
+    punctual resource undo $R; becomes in_sync
+    punctual apply jobs -c c # exit code 4
+    punctual resource evidence $R | grep move.undo
+    curl -fsS -X PUT $B/jobs/theirs -H idempotency-key:1 -H content-type:application/json -d '{"spec": {}, "enabled": true, "fence": 1, "version": 1}'
+    echo '{kind: Schedule, name: default/mine, provider: b, external_name: theirs, spec: {}}' > mine
+    punctual apply mine -c mine # exit code 1"#;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_is_exported_adopted_repaired_and_moved_and_apply_says_how_it_ended() {
     let cluster = Cluster::start(1, "").await.expect("a node");
@@ -221,51 +264,11 @@ async fn a_job_is_exported_adopted_repaired_and_moved_and_apply_says_how_it_ende
         quiet().await.expect("a port"),
         quiet().await.expect("a port"),
     );
-    let script = r#"
-        set -o pipefail
-        edit() { curl -fsS $A/jobs/Old | sed "$1" | curl -fsS -X PUT -H "idempotency-key: $1" -H content-type:application/json -d @- $A/jobs/Old; }
-        becomes() { for _ in $(seq 600); do punctual drift show $R | grep "^sync  *$1" && return; sleep 0.2; done; false; }
-        R=Schedule/default/a.old F=jobs/schedule/default/a.old.yaml
-        curl -fsS -X PUT $A/jobs/Old -H idempotency-key:0 -H content-type:application/json -d '{"spec": {"task": "one"}, "enabled": true, "fence": 1, "version": 1}'
-        printf -- '- {kind: Provider, name: %s, spec: {type: http, settle: 0s}}\n' a b > platform
-        echo '- {kind: Schedule, name: default/new, provider: b, spec: {task: new}}' >> platform
-        punctual apply platform -c platform --wait 100ms # exit code 2
-        punctual apply platform -c platform --wait 100ms # exit code 2
-        test -z "$(punctual export own)"
-        printf '%s = {type = "http", url = "%s"}\n' a $A b $B > providers.toml
-        "$BIN" provider run --config providers.toml >&2 &
-        trap "kill -KILL $!" EXIT
-        punctual apply platform -c platform
-        punctual provider pause a
-        punctual export jobs --provider a # exit code 1
-        punctual provider resume a
-        punctual export jobs --provider a
-        echo 'drift: quarantine' >> $F
-        punctual adopt jobs -c c
-        edit s/one/two/; punctual provider scan a; becomes quarantined
-        punctual drift show $R | grep 'spec.task: "one" -> "two"'
-        punctual quarantine list | grep $R
-        punctual quarantine resolve $R; becomes in_sync
-        edit s/one/six/; punctual resource reconcile $R; becomes quarantined
-        punctual drift accept $R | grep 'spec.task: "one" -> "six"'
-        punctual diff jobs -c c # exit code 2
-        sed -i s/one/six/ $F
-        punctual move $F --to native # exit code 1
-        punctual move $F --to b --dry-run # exit code 2
-        punctual diff jobs -c c
-        punctual move $F --to b 2>&1 | grep 'step 5 of 6.*cut at'
-        punctual diff jobs -c c
-        punctual resource undo $R; becomes in_sync
-        punctual apply jobs -c c # exit code 4
-        punctual resource evidence $R | grep move.undo
-        curl -fsS -X PUT $B/jobs/theirs -H idempotency-key:1 -H content-type:application/json -d '{"spec": {}, "enabled": true, "fence": 1, "version": 1}'
-        echo '{kind: Schedule, name: default/mine, provider: b, external_name: theirs, spec: {}}' > mine
-        punctual apply mine -c mine # exit code 1"#;
     let bin = binary().canonicalize().expect("the binary");
     run(
         &cluster,
         &format!(
-            "A={} B={} BIN='{}'{script}",
+            "A={} B={} BIN='{}'{LIFE_OF_A_JOB}",
             a.url(),
             b.url(),
             bin.display()

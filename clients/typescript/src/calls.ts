@@ -487,13 +487,13 @@ export interface CompleteLeases {
 
 /** Something that needs somebody. */
 export interface Concern {
-  /** In one word: `failed`, `late`, `paused`, `behind`, `away` or `clock`. */
+  /** In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `awaiting_approval`, or a sync state. */
   condition: string;
-  /** How many executions it is about, where that is known; else 0. */
+  /** How many executions, resources or plans it is about, where that is known; else 0. */
   count: number;
   /** In a sentence, for people. */
   detail: string;
-  /** Name of the group, schedule, queue or operation; empty for the cluster. */
+  /** Name of the group, schedule, queue, operation or provider; empty for the cluster. */
   id: string;
   /** The kind of thing that `id` names. */
   object: ConcernObject;
@@ -502,7 +502,15 @@ export interface Concern {
 }
 
 /** What a `Concern` is about; the worst first. */
-export type ConcernObject = "cluster" | "dead_letters" | "schedule" | "queue" | "operation";
+export type ConcernObject =
+  | "cluster"
+  | "dead_letters"
+  | "schedule"
+  | "queue"
+  | "operation"
+  | "resources"
+  | "provider"
+  | "plans";
 
 /** The control plane in numbers. */
 export interface ControlSummary {

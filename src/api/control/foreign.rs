@@ -363,20 +363,26 @@ impl Review {
                 "another manifest has the same provider and external_name; change one",
             ));
         }
-        if let Some(before) = change
-            .before
-            .as_mut()
-            .and_then(|before| before.foreign.as_mut())
-            && let Some(job) = observe(registry, name, after)?
-        {
-            before.disabled = !job.enabled;
-        }
-        // Drift is accepted. Compared with the job, reviewers would be shown no difference.
-        if change.before == change.after
-            && let Some(row) = registry.resource(name)?
-        {
-            change.before = Some(row.desired);
-        }
-        check_abilities(kind, after)
+        check_abilities(kind, after)?;
+        complete_before(registry, change)
     }
+}
+
+fn complete_before(registry: Registry<'_>, change: &mut PlannedChange) -> Result<(), Error> {
+    if let Some(before) = change
+        .before
+        .as_mut()
+        .and_then(|before| before.foreign.as_mut())
+        && let Some(after) = &change.after
+        && let Some(job) = observe(registry, &change.name, after)?
+    {
+        before.disabled = !job.enabled;
+    }
+    // Drift is accepted. Compared with the job, reviewers would be shown no difference.
+    if change.before == change.after
+        && let Some(row) = registry.resource(&change.name)?
+    {
+        change.before = Some(row.desired);
+    }
+    Ok(())
 }

@@ -485,13 +485,13 @@ class Concern(TypedDict):
     """Something that needs somebody."""
 
     condition: str
-    """In one word: `failed`, `late`, `paused`, `behind`, `away` or `clock`."""
+    """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `awaiting_approval`, or a sync state."""
     count: int
-    """How many executions it is about, where that is known; else 0."""
+    """How many executions, resources or plans it is about, where that is known; else 0."""
     detail: str
     """In a sentence, for people."""
     id: str
-    """Name of the group, schedule, queue or operation; empty for the cluster."""
+    """Name of the group, schedule, queue, operation or provider; empty for the cluster."""
     object: ConcernObject
     """The kind of thing that `id` names."""
     tenant: str | None
@@ -499,7 +499,7 @@ class Concern(TypedDict):
 
 
 # What a `Concern` is about; the worst first.
-ConcernObject = Literal["cluster", "dead_letters", "schedule", "queue", "operation"]
+ConcernObject = Literal["cluster", "dead_letters", "schedule", "queue", "operation", "resources", "provider", "plans"]
 
 
 class ControlSummary(TypedDict):
