@@ -91,7 +91,7 @@ pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), St
 async fn install(cluster: &mut Cluster, api: &Api, node: usize) -> Result<(), String> {
     cluster.spawn(node)?;
     let got = || async {
-        figure(api, node, "punctual_raft_snapshot_index")
+        figure(api, node, "snapshot_index")
             .await
             .filter(|at| *at > 0)
     };
@@ -124,11 +124,7 @@ pub async fn full_load(minutes: usize, settings: &str) -> Result<(String, Value)
     const ROUND: usize = 10_000;
     let cluster = Cluster::start(3, settings).await?;
     let api = cluster.api()?;
-    let term = async || {
-        figure(&api, 0, "punctual_raft_term")
-            .await
-            .ok_or("no metrics")
-    };
+    let term = async || figure(&api, 0, "term").await.ok_or("no term");
     let (before, began, mut executions) = (term().await?, Instant::now(), 0);
     while began.elapsed().as_secs() < 60 * minutes as u64 {
         create_and_drain(&cluster, ROUND).await?;
