@@ -74,16 +74,16 @@ enum Sign {
 
 /// Stands for election once in each silence that outlasts the leader's lease. Returns when the node is gone.
 async fn watch_silence<R: NodeRuntime>(weak: &Weak<Shared<R>>, status: &ConsensusStatus) {
-    let (mut awake_since, mut stood_for) = (Instant::now(), None);
+    let (mut watched_since, mut stood_for) = (Instant::now(), None);
     while let Some(shared) = weak.upgrade() {
         let (heard, settings) = (*shared.heard.lock(), &shared.settings);
-        let since = heard.map_or(awake_since, |(_, at)| at.max(awake_since));
+        let since = heard.map_or(watched_since, |(_, at)| at.max(watched_since));
         let lease_end = since + Duration::from_millis(settings.election_max_ms);
         if lease_end <= Instant::now() {
             if std::mem::replace(&mut stood_for, heard) != heard {
                 succeed(&shared, status, Sign::Silent).await;
             }
-            awake_since = Instant::now();
+            watched_since = Instant::now();
             continue;
         }
         let beat = settings.heartbeat_deadline();
@@ -91,7 +91,7 @@ async fn watch_silence<R: NodeRuntime>(weak: &Weak<Shared<R>>, status: &Consensu
         tokio::time::sleep_until(lease_end).await;
         // This node stood still itself: what the leader said meanwhile has not been read yet.
         if lease_end.elapsed() > beat {
-            awake_since = Instant::now();
+            tokio::time::sleep(beat).await;
         }
     }
 }
