@@ -48,10 +48,10 @@ pub(super) fn check(
     // The clocks step forward again in the end, and a leader may follow within `max_clock_leap` before it has heard the others.
     let early_max = match world.options().ill {
         Some(Ill::ClocksSetBack) if world.is_chaos_over() => Millis::minutes(1),
-        _ => early_max,
+        _ => EARLY_MAX,
     };
     let has_come = |what: &str, at: Timestamp| {
-        if at.since(truth) > EARLY_MAX {
+        if at.since(truth) > early_max {
             wrong(format!("{what} {at} came at {truth}"));
         }
     };
