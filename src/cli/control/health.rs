@@ -80,7 +80,8 @@ pub(in crate::cli) enum Quarantine {
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Health {
     /// Show whether all of them, or one, are as their manifests say.
-    Health {
+    #[command(name = "health")]
+    Show {
         /// Kind and name, such as Schedule/billing/close-day.
         #[arg(conflicts_with_all = ["collection", "provider"])]
         resource: Option<String>,
@@ -143,7 +144,7 @@ impl Quarantine {
 impl Health {
     pub(super) async fn run(&self, client: &Client, output: &Output) -> Result<Code, Failure> {
         let (it, action, until) = match self {
-            Self::Health {
+            Self::Show {
                 resource,
                 selection,
             } => {

@@ -81,7 +81,12 @@ async fn a_vote_outlasts_a_crash_and_what_is_applied_is_never_truncated() {
     let machine = TestMachine::open(Arc::new(MemStore::new()));
     let store = Arc::new(MemLog::open(&disk, Arc::new(InstantSync)));
     let stop = Stop::new(Arc::new(|_| {}));
-    let mut log = Log::new(store, Arc::clone(&machine) as _, stop.clone());
+    let mut log = Log::new(
+        store,
+        Arc::clone(&machine) as _,
+        stop.clone(),
+        crate::network::Heartbeats::default(),
+    );
     let (term, leader) = (3, 2);
     let vote = LogVote {
         term,
