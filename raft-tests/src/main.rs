@@ -15,6 +15,10 @@ use raft_tests::sim::seed::Seed;
 use raft_tests::sim::{SeedReport, run_seed};
 use raft_tests::workload::Kind;
 
+/// That of glibc takes an eighth of the processor time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Simulates clusters from seeds.
 #[derive(Clone, Debug, Parser)]
 struct Args {
@@ -30,6 +34,9 @@ struct Args {
     /// Virtual milliseconds under faults.
     #[arg(long)]
     chaos_ms: Option<u64>,
+    /// Few writes and six faults in quick succession, instead of 22 virtual seconds.
+    #[arg(long, conflicts_with_all = ["chaos_ms", "ill"])]
+    short: bool,
     /// Print what happened.
     #[arg(long)]
     trace: bool,
@@ -77,6 +84,7 @@ impl Args {
         Overrides {
             nodes: self.nodes,
             chaos_ms: self.chaos_ms,
+            short: self.short,
             leader_restore: self.leader_restore || self.canary,
             acknowledge_early: self.canary,
             only_fast_returns: self.only_fast_returns || self.canary,
@@ -98,6 +106,7 @@ impl Args {
             command.push_str(&format!(" --ill {}", ill.get_name()));
         }
         for (set, name) in [
+            (self.short, " --short"),
             (self.canary, " --canary"),
             (self.leader_restore, " --leader-restore"),
             (self.only_fast_returns, " --only-fast-returns"),
@@ -181,7 +190,7 @@ fn missing(required: &[&'static str], counters: &Counters, seeds: usize) -> Vec<
 struct Verdict {
     total: Counters,
     failed: Vec<u64>,
-    /// Seeds with less than 200 acknowledged writes, 20 virtual seconds or 5 faults.
+    /// Seeds that did too little to count.
     thin: u64,
     hash: u64,
 }
@@ -192,7 +201,16 @@ impl Verdict {
         self.hash = self.hash.rotate_left(1) ^ report.hash;
         let counted = |name: &str| report.counters.get(name);
         let is_calm = counted("faults") < 5 && counted("ills") == 0;
-        if counted("acked") < 200 || counted("virtual_ms") < 20_000 || is_calm {
+        let is_small = if args.short {
+            counted("acked") < 20 || counted("elections") == 0
+        } else {
+            counted("acked") < 200 || counted("virtual_ms") < 20_000
+        };
+        if is_small || is_calm {
+            eprintln!(
+                "too few writes, faults or elections: {}",
+                args.replay(report.seed)
+            );
             self.thin += 1;
         }
         if args.hashes {

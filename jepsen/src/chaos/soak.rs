@@ -214,7 +214,8 @@ pub async fn soak(options: &Soak) -> Fallible<(Verdict, String)> {
     let mut ledger = File::options()
         .create(true)
         .append(true)
-        .open(&options.ledger)?;
+        .open(&options.ledger)
+        .map_err(|e| format!("--ledger {}: {e}", options.ledger.display()))?;
     let (dir, mut summaries) = (fresh_dir(), Vec::new());
     let one = |seed| {
         launch(

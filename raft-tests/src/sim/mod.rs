@@ -23,6 +23,7 @@ pub mod options;
 pub mod run;
 pub mod runtime;
 pub mod seed;
+pub mod short;
 pub mod trace;
 pub mod watch;
 pub mod world;

@@ -29,6 +29,7 @@ struct Inner {
     first: BTreeMap<u64, (u64, u64)>,
     acked: BTreeMap<u64, u64>,
     violations: Vec<String>,
+    term: u64,
 }
 
 /// Everything seen so far.
@@ -96,6 +97,10 @@ impl Observer {
             .event("apply", scope.node, &[position.index, hash]);
         let first = {
             let mut inner = self.inner.lock();
+            if position.term > inner.term {
+                self.counters.add("elections", u64::from(inner.term > 0));
+                inner.term = position.term;
+            }
             *inner
                 .first
                 .entry(position.index)

@@ -31,6 +31,10 @@ pub struct Options {
     pub sync_us: (u64, u64),
     /// How many clients a workload should run.
     pub clients: u64,
+    /// Clients go on until so many writes were acknowledged.
+    pub acked_min: u64,
+    /// See [`super::short`].
+    pub short: bool,
     /// The log acknowledges before it syncs (a planted bug).
     pub acknowledge_early: bool,
     /// Only slow a leader's disk, crash it and bring it back at once (what the planted bugs need).
@@ -50,6 +54,8 @@ pub struct Overrides {
     pub nodes: Option<u64>,
     /// Virtual milliseconds under faults.
     pub chaos_ms: Option<u64>,
+    /// See [`super::short`].
+    pub short: bool,
     /// `RaftSettings::leader_restore`.
     pub leader_restore: bool,
     /// See [`Options::acknowledge_early`].
@@ -123,6 +129,8 @@ impl Options {
             ends,
             sync_us: (200, rng.random_range(1_000..8_000)),
             clients: rng.random_range(2..6),
+            acked_min: 220,
+            short: over.short,
             acknowledge_early: over.acknowledge_early,
             only_fast_returns: over.only_fast_returns,
             ill: over.ill,

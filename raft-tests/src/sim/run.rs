@@ -58,6 +58,9 @@ pub fn run_seed(seed: Seed, overrides: &Overrides, make: MakeWorkload<'_>) -> Se
     note_panics();
     PANICS.with(|panics| panics.borrow_mut().clear());
     let mut options = Options::draw(seed, overrides);
+    if options.short {
+        super::short::shorten(&mut options);
+    }
     let mut runtime = SimRuntime::new(1);
     let workload = make(seed, &options);
     if workload.bears_ills() {
@@ -108,6 +111,7 @@ async fn life_of(world: &World) -> Vec<String> {
     let clients = super::runtime::spawn_in(super::runtime::Scope::HARNESS, clients);
     match world.options().ill {
         Some(ill) => super::ills::strike(world, ill).await,
+        None if world.options().short => super::short::strike(world).await,
         None => chaos::drive(world, plan(world.inner.seed, world.options())).await,
     }
     let chaos_ms = world.options().chaos_ms;

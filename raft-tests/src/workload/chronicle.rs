@@ -26,8 +26,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::sim::observe::entry_hash;
 use crate::sim::{NodeContext, Workload, World};
 
-/// A run goes on until this many writes were acknowledged.
-const ACKED_MIN: u64 = 220;
 /// Rows kept, so that images have some size and deletions happen.
 const ROWS: u64 = 200;
 /// Writes between two flushes.
@@ -265,7 +263,7 @@ fn compare(chains: &[(u64, Result<Head, Fault>)]) -> Vec<String> {
 async fn write_on(world: World, client: u64) {
     let mut rng = world.rng("client", client);
     let mut number = 0u64;
-    while !world.is_chaos_over() || world.observer().acked() < ACKED_MIN {
+    while !world.is_chaos_over() || world.observer().acked() < world.options().acked_min {
         number += 1;
         let mut payload = Vec::from(client.to_le_bytes());
         payload.extend_from_slice(&number.to_le_bytes());

@@ -34,8 +34,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, steady};
 use crate::sim::World;
 
-/// A run goes on until this many submissions were acknowledged.
-const ACKED_MIN: u64 = 220;
 /// Longest that a client waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// How long the workers may take for what is left after the faults.
@@ -324,7 +322,9 @@ impl Client {
     }
 
     async fn submit(mut self) {
-        while !self.world.is_chaos_over() || self.world.counters().get("acked") < ACKED_MIN {
+        while !self.world.is_chaos_over()
+            || self.world.counters().get("acked") < self.world.options().acked_min
+        {
             self.pause(60..260).await;
             let Some((leader, _)) = self.leads() else {
                 continue;
@@ -346,6 +346,7 @@ impl Client {
 
     fn submission(&mut self, leader: &Leader) -> Envelope {
         let ahead = match self.rng.random_range(0..3) {
+            0 if self.world.options().short => self.rng.random_range(0..1_000),
             0 => self.rng.random_range(0..4_000),
             _ => 0,
         };
