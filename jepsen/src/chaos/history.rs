@@ -106,7 +106,7 @@ impl Call {
 }
 
 pub(super) struct History {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     file: File,
     begun: Instant,
     lines: Cell<i64>,

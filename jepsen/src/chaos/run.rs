@@ -209,7 +209,7 @@ impl Run {
         eprintln!("{:>4} s  {what}", self.history.now() / MS / 1000);
     }
 
-    fn trouble(&self, result: Fallible) {
+    pub(super) fn trouble(&self, result: Fallible) {
         if let Err(error) = result {
             self.history
                 .note("", "trouble", json!({"problem": error.to_string()}));

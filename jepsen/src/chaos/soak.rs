@@ -21,7 +21,7 @@ use super::run::{fresh_dir, names, seconds};
 use super::workloads::Workload;
 use super::{Fallible, Fields, require};
 
-/// Every workload but `plans`, which needs more processor than six runs leave, and every nemesis but the user's command.
+/// Every workload but `plans` and `moves`, which need more processor than six runs leave, and every nemesis but the user's command.
 const CI: [&str; 6] = [
     "--workload register,set,audit --nemesis partition,one-way,bridge,ring,pause,kill --nodes 5",
     "--workload lease,races --nemesis pause,starve,clock-jump,clock-drift,workers,flap,delay,loss",
@@ -251,7 +251,7 @@ mod tests {
             fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/chaos.md")).unwrap();
         for text in [
             CI.join(" ")
-                .replace("failover", "failover,kill-at-due,plans"),
+                .replace("failover", "failover,kill-at-due,plans,moves"),
             soak.join(" "),
             guide,
         ] {

@@ -11,6 +11,7 @@ mod admission;
 mod durability;
 mod leases;
 mod lifecycle;
+mod moves;
 mod occurrences;
 mod register;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+pub(super) use self::moves::runs_of_moved;
 pub(super) use self::occurrences::targets;
 use super::Fields;
 use super::history::{Call, MS};
@@ -94,6 +96,7 @@ const OF_EACH_WORKLOAD: &[Check] = &[
         "A plan changes each schedule exactly once",
         durability::plans,
     ),
+    ("M2", "A moved cron runs each due time once", moves::once),
     (
         "O1",
         "Each due time has exactly one record",
@@ -419,10 +422,7 @@ pub(super) fn all(calls: &[Call]) -> Vec<Row> {
                 ..Row::default()
             };
             // Without a final read these would find everything lost. F1 or V1 says why there is none.
-            let compares = matches!(
-                *id,
-                "D1" | "D2" | "D4" | "K3" | "K4" | "M1" | "O1" | "O5" | "S1" | "S2" | "S4" | "S5"
-            );
+            let compares = "D1 D2 D4 K3 K4 M1 M2 O1 O5 S1 S2 S4 S5".contains(id);
             for facts in parts
                 .iter()
                 .filter(|facts| !(compares && facts.held.is_null()))

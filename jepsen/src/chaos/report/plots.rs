@@ -2,7 +2,7 @@
 
 use super::canvas::{Canvas, ROW};
 use super::escaped;
-use crate::chaos::check::{Facts, grouped, targets};
+use crate::chaos::check::{Facts, grouped, runs_of_moved, targets};
 use crate::chaos::history::{Call, MS, Outcome};
 use crate::chaos::{Fields, quantile, signed};
 
@@ -299,6 +299,39 @@ fn runs(calls: &[Call], whole: &Facts) -> Option<String> {
     (n > 0).then(|| canvas.finish("Targets and runs", &legend))
 }
 
+fn moves(facts: &Facts) -> Option<String> {
+    let crons = grouped(runs_of_moved(facts), |((id, _), _)| *id);
+    let mut canvas = Canvas::new(facts, signed(crons.len()) * ROW);
+    for (n, (id, times)) in crons.iter().enumerate() {
+        let row = canvas.row(n, &format!("cron {id}"));
+        for moved in facts.ok("moved").filter(|moved| moved.value["id"] == *id) {
+            let tip = format!("to {}", moved.value.text("to"));
+            canvas.bar(
+                (moved.value.int("start"), moved.end),
+                (row.0 + 3, 6),
+                GREY,
+                &tip,
+            );
+        }
+        for ((_, due), runs) in times {
+            let colour = match runs[..] {
+                [run] if run.f == "run" => GREEN,
+                [_] => BLUE,
+                _ => RED,
+            };
+            let at = (due - facts.wall_ms(0)) * MS;
+            canvas.bar((at, at + SECOND * 3 / 4), row, colour, &due.to_string());
+        }
+    }
+    let legend = [
+        (GREY, "move under way"),
+        (GREEN, "ran in the cluster"),
+        (BLUE, "ran at the provider"),
+        (RED, "missed or doubled"),
+    ];
+    (!crons.is_empty()).then(|| canvas.finish("Moved crons", &legend))
+}
+
 pub(super) fn all(calls: &[Call], facts: &Facts) -> String {
     let (runs, workers) = (
         runs(calls, facts).unwrap_or_default(),
@@ -309,6 +342,7 @@ pub(super) fn all(calls: &[Call], facts: &Facts) -> String {
         latency(facts),
         rate(facts),
         runs,
+        moves(facts).unwrap_or_default(),
         workers,
         clocks(facts),
         quantiles(facts),

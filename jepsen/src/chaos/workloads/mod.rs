@@ -5,6 +5,7 @@
 //! 1. What a client does in its nth turn is drawn from the seed alone. Answers only fill in revisions, cursors and ids.
 //! 2. Everything written has a value of its own, so that a checker can tell where it came from.
 
+mod moves;
 mod stage;
 mod turns;
 mod worker;
@@ -49,6 +50,8 @@ pub enum Workload {
     Failover,
     /// Plans change 120 schedules, again and again, with the nemesis kill-at-due
     Plans,
+    /// Plans move six crons between the cluster and a faulty HTTP provider, with the nemesis kill-at-due
+    Moves,
     /// A schedule for each misfire policy, with the nemesis outage
     Misfire,
     /// Targets and a field of the next version, with the nemesis upgrade
@@ -69,7 +72,7 @@ impl Workload {
 
     pub(super) const fn nemesis(self) -> Option<Nemesis> {
         match self {
-            Self::Failover | Self::Plans => Some(Nemesis::KillAtDue),
+            Self::Failover | Self::Plans | Self::Moves => Some(Nemesis::KillAtDue),
             Self::Misfire => Some(Nemesis::Outage),
             Self::Upgrade => Some(Nemesis::Upgrade),
             _ => None,
@@ -81,7 +84,7 @@ impl Workload {
         match self {
             Self::Register => (5, 500, 0),
             Self::Set | Self::Audit => (3, 900, 0),
-            Self::All | Self::Targets | Self::Failover | Self::Misfire => (0, 0, 3),
+            Self::All | Self::Targets | Self::Failover | Self::Moves | Self::Misfire => (0, 0, 3),
             Self::Plans => (1, 700, 0),
             Self::Queue | Self::Races | Self::Feed => (3, 900, 3),
             Self::Lease | Self::Retries => (2, 1600, 4),
@@ -115,6 +118,15 @@ impl Workload {
                 }),
             ],
             Self::Plans => &[("an applied plan", |c| c.did("inspect"))],
+            Self::Moves => &[
+                RAN,
+                ("a move to the provider", |c| {
+                    c.did("moved") && c.value["to"] == "outside"
+                }),
+                ("a move to the cluster", |c| {
+                    c.did("moved") && c.value["to"] == "native"
+                }),
+            ],
             Self::Lease => &[
                 RAN,
                 ("a stale token refused by the cluster", |c| {

@@ -1,6 +1,6 @@
 //! A workload from beginning to end: its objects, its clients and workers, and what every node holds afterwards.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
@@ -12,6 +12,7 @@ use crate::chaos::client::Request;
 use crate::chaos::nemesis::name;
 use crate::chaos::run::{Phase, Run};
 use crate::chaos::{Fallible, Fields, insist, require};
+use crate::fault_server::FaultServer;
 
 pub(in crate::chaos) struct Stage<'a> {
     pub(super) run: &'a Run,
@@ -27,6 +28,8 @@ pub(in crate::chaos) struct Stage<'a> {
     feed_start: RefCell<String>,
     /// The fenced resource: the highest token that it has seen of each execution.
     pub(super) fence: RefCell<BTreeMap<String, i64>>,
+    /// Only `moves` has one.
+    pub(super) provider: OnceCell<FaultServer>,
 }
 
 pub(super) fn retry(max_attempts: i64) -> Value {
@@ -49,6 +52,7 @@ impl<'a> Stage<'a> {
             home,
             turns: Cell::new(0),
             fence: RefCell::default(),
+            provider: OnceCell::new(),
             feed_start: RefCell::default(),
         }
     }
@@ -105,6 +109,9 @@ impl<'a> Stage<'a> {
                 json!({"open": 8, "queue": 2, "key": 1, "grant_every_ms": 250}),
             );
         }
+        if self.workload == Workload::Moves {
+            self.prepare_provider().await?;
+        }
         if self.workload == Workload::Feed {
             // It costs every tenant, so in another's cluster its owner decides.
             if self.run.nodes.is_some() {
@@ -149,6 +156,7 @@ impl<'a> Stage<'a> {
         };
         tokio::join!(
             clients,
+            self.play_moves(),
             join_all((0..workers).map(|n| Box::pin(self.work(n))))
         );
     }
@@ -247,6 +255,7 @@ impl<'a> Stage<'a> {
     /// Has a fresh execution run, stops the schedules, waits until nothing is open, and reads every node.
     pub(in crate::chaos) async fn finish(&self) -> Fallible {
         let (servers, history) = (&self.run.servers, &self.run.history);
+        self.finish_moves().await?;
         if self.workload.cast().2 > 0 {
             let probe = Request::post(format!("{}/executions", self.home), self.job("probe"));
             history.note(&self.name, "submit", json!({"payload": "probe"}));

@@ -1,0 +1,59 @@
+//! Crons that move between providers, judged by the workers' files and the provider's own record alone.
+
+use std::collections::BTreeMap;
+
+use super::{Facts, Row, grouped};
+use crate::chaos::Fields;
+use crate::chaos::history::Call;
+
+/// Who ran each due time of each cron. Those from its creation to the last look at it are there even if nobody did.
+pub(in crate::chaos) fn runs_of_moved<'a>(
+    facts: &Facts<'a>,
+) -> BTreeMap<(&'a str, i64), Vec<&'a Call>> {
+    let crons = grouped(facts.ok("cron"), |cron| cron.value.text("id"));
+    let native = facts.ok("run").filter(|run| facts.counts(&run.value));
+    let mut runs = grouped(native.chain(facts.ok("ran-outside")), |run| {
+        (run.value.text("schedule_id"), run.value.int("nominal_at"))
+    });
+    runs.retain(|(id, _), _| crons.contains_key(id));
+    for last in facts.ok("placed") {
+        let id = last.value.text("id");
+        for cron in crons.get(id).into_iter().flatten() {
+            let (period, since) = (
+                cron.value.int("period"),
+                cron.value.int("at") + facts.setting.int("skew_ms"),
+            );
+            for n in since / period + 1..=last.value.int("until") / period {
+                runs.entry((id, n * period)).or_default();
+            }
+        }
+    }
+    runs
+}
+
+pub(super) fn once(facts: &Facts, row: &mut Row) {
+    let runs = runs_of_moved(facts);
+    for ((id, due), runs) in &runs {
+        row.that(runs.len() == 1, || {
+            let indexes: Vec<_> = runs.iter().map(|run| run.index).collect();
+            format!("{id}: {due} ran {} times: indexes {indexes:?}", runs.len())
+        });
+    }
+    for last in facts.ok("placed") {
+        row.of_call(
+            last.value["found"] == last.value["wanted"],
+            last,
+            "is not just where its manifest says",
+        );
+    }
+    for misuse in facts.ok("misused") {
+        row.of_call(false, misuse, "the provider's contract was broken");
+    }
+    if !runs.is_empty() {
+        let [moves, outside] = ["moved", "ran-outside"].map(|f| facts.ok(f).count());
+        row.figures.push(format!(
+            "{moves} moves; {} due times, {outside} of them at the provider",
+            runs.len()
+        ));
+    }
+}

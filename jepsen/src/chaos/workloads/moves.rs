@@ -1,0 +1,218 @@
+//! Crons that plans move back and forth between the cluster and an HTTP provider, which loses, repeats and delays writes.
+//!
+//! Callers: `stage`. The provider is part of the harness and keeps its own record of runs; `punctual provider run` connects it.
+
+use std::fs::{self, File};
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::Stage;
+use super::stage::retry;
+use crate::chaos::client::{Client, Request};
+use crate::chaos::dice::Dice;
+use crate::chaos::run::Phase;
+use crate::chaos::{Fallible, Fields, insist, require, rest};
+use crate::fault_server::{FaultServer, Faults};
+
+/// Periods in seconds. A move keeps 5 s behind a due time and a third of the period ahead, so they cannot be much shorter.
+const CRONS: [(&str, i64); 6] = [
+    ("a", 10),
+    ("b", 10),
+    ("c", 12),
+    ("d", 12),
+    ("e", 15),
+    ("f", 15),
+];
+const NATIVE: &str = "native";
+const OUTSIDE: &str = "outside";
+
+fn plan(collection: &str, manifest: &Value) -> Request {
+    Request::post(
+        "/v1/plans",
+        json!({"collection": collection, "manifests": [manifest]}),
+    )
+}
+
+fn apply(plan: &Value) -> Request {
+    let hash = plan.text("plan_hash");
+    Request::post(
+        format!("/v1/plans/{hash}:apply"),
+        json!({"plan_hash": hash}),
+    )
+}
+
+impl Stage<'_> {
+    pub(super) async fn prepare_provider(&self) -> Fallible {
+        let (seed, unit) = (self.run.options.seed, Duration::from_millis(200));
+        let server = FaultServer::start(
+            0,
+            Faults {
+                seed,
+                percent: 25,
+                unit,
+                ..Faults::default()
+            },
+        )
+        .await?;
+        let url = self.provider.get_or_init(|| server).url();
+        let config = format!("[{OUTSIDE}]\ntype = \"http\"\nurl = {url:?}\nlease = \"8s\"\n");
+        fs::write(self.run.history.dir.join("provider.toml"), config)?;
+        // Deadline and `settle` cover the slowest write, as the contract demands.
+        let spec = json!({"type": "http", "scan_every": "10s", "send_deadline": "2s", "settle": "3s", "soak": "1s",
+            "breaker": {"probe_every": "1s", "ramp": "1s"}});
+        let request = plan(
+            OUTSIDE,
+            &json!({"kind": "Provider", "name": OUTSIDE, "spec": spec}),
+        );
+        let planned = self.run.servers.surely(&request).await?;
+        self.run.servers.surely(&apply(&planned)).await.map(drop)
+    }
+
+    /// Keeps the provider's worker running. The nemesis `workers` kills it.
+    async fn provide(&self) -> Fallible {
+        let (run, dir) = (self.run, &self.run.history.dir);
+        let log = File::create(dir.join("provider.log"))?;
+        while !run.is_over() {
+            let mut command = Command::from(crate::cluster::command());
+            command
+                .args(["provider", "run", "--config"])
+                .arg(dir.join("provider.toml"));
+            command.env("PUNCTUAL_SERVER", run.servers.urls.join(","));
+            let mut child = command
+                .stdout(log.try_clone()?)
+                .stderr(log.try_clone()?)
+                .kill_on_drop(true)
+                .spawn()?;
+            rest(1000).await;
+            while !run.is_over() && run.mischief.get().is_none() && child.try_wait()?.is_none() {
+                rest(200).await;
+            }
+            child.kill().await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn play_moves(&self) {
+        if self.provider.get().is_none() {
+            return;
+        }
+        let movers = async {
+            let all = join_all((0..CRONS.len()).map(|n| Box::pin(self.shuttle(n))));
+            tokio::select! { biased; () = self.run.end_of(Phase::Healing) => {}, _ = all => {} }
+        };
+        self.run.trouble(tokio::join!(self.provide(), movers).0);
+    }
+
+    fn health(&self, id: &str) -> Request {
+        Request::get(format!(
+            "/v1/resources/Schedule%2F{}%2F{id}/health",
+            self.queue
+        ))
+    }
+
+    fn manifest(&self, (id, period): (&str, i64), provider: &str) -> Value {
+        let (name, cron) = (
+            format!("{}/{id}", self.queue),
+            format!("*/{period} * * * * *"),
+        );
+        if provider == OUTSIDE {
+            return json!({"kind": "Schedule", "name": name, "provider": provider, "external_name": id, "spec": {"cron": cron}});
+        }
+        json!({"kind": "Schedule", "name": name, "spec": {
+            "rule": {"cron": cron, "time_zone": "UTC"}, "misfire": {"threshold": "1d"},
+            "queue": self.queue, "kind": "work", "retry": retry(1000),
+        }})
+    }
+
+    /// Creates the nth cron, and moves it for ever.
+    async fn shuttle(&self, n: usize) {
+        let (run, (id, period)) = (self.run, CRONS[n]);
+        let (mut client, mut dice) = (
+            Client::new(run, &self.name, id),
+            Dice::new(run.options.seed, id),
+        );
+        for (round, to) in [NATIVE, OUTSIDE].into_iter().cycle().skip(n).enumerate() {
+            let mut value =
+                json!({"id": id, "period": period * 1000, "to": to, "start": run.history.now()});
+            let request = plan(id, &self.manifest(CRONS[n], to));
+            loop {
+                let health = client
+                    .repeat("health", value.clone(), &self.health(id))
+                    .await
+                    .answer;
+                if health["provider"] != to {
+                    let planned = client.repeat("plan", value.clone(), &request).await.answer;
+                    client.call("move", value.clone(), &apply(&planned)).await;
+                } else if health["sync"] == "in_sync" {
+                    break;
+                }
+                rest(1000).await;
+            }
+            value["at"] = run.wall_ms().into();
+            run.history
+                .note(&self.name, if round == 0 { "cron" } else { "moved" }, value);
+            rest(dice.between(0, period * 1000)).await;
+        }
+    }
+
+    /// Waits until every move has ended and all that was due until then has fired; notes what each side holds and ran.
+    pub(super) async fn finish_moves(&self) -> Fallible {
+        let Some(provider) = self.provider.get() else {
+            return Ok(());
+        };
+        let (servers, history) = (&self.run.servers, &self.run.history);
+        for (id, _) in CRONS {
+            let wanted = insist("the end of a move", async || {
+                let health = servers.any(&self.health(id)).await?;
+                require(health["sync"] == "in_sync", &format!("{id}: {health}"))?;
+                Ok(health["provider"].clone())
+            })
+            .await?;
+            let (until, path) = (self.run.wall_ms(), format!("{}/schedules/{id}", self.home));
+            let is_native = insist("schedules that fire", async || {
+                let found = servers.any(&Request::get(&path)).await?;
+                require(
+                    found.is_null() || found["status"]["next"].int("nominal_at") > until,
+                    id,
+                )?;
+                Ok(!found.is_null())
+            })
+            .await?;
+            if is_native {
+                servers
+                    .surely(&Request::post(format!("{path}:pause"), json!({})))
+                    .await?;
+            }
+            let found = [
+                is_native.then_some(NATIVE),
+                provider.jobs().get(id).map(|_| OUTSIDE),
+            ];
+            let found: Vec<_> = found.into_iter().flatten().collect();
+            history.note(
+                &self.name,
+                "placed",
+                json!({"id": id, "until": until, "wanted": [wanted], "found": found}),
+            );
+        }
+        for (id, due) in provider.runs() {
+            history.testify(
+                "provider",
+                &self.name,
+                "ran-outside",
+                json!({"schedule_id": id, "nominal_at": due}),
+            );
+        }
+        for problem in provider.violations() {
+            history.testify(
+                "provider",
+                &self.name,
+                "misused",
+                json!({"problem": problem}),
+            );
+        }
+        Ok(())
+    }
+}
