@@ -308,7 +308,10 @@ pub(super) fn one_effect(facts: &Facts, row: &mut Row) {
         .held
         .list("audit")
         .iter()
-        .filter(|record| record["reason"].is_string());
+        // The server words the evidence of steps itself, and may repeat a call.
+        .filter(|record| {
+            record["reason"].is_string() && !record.text("action").starts_with("step.")
+        });
     for records in grouped(reasoned, |record| record.text("reason")).values() {
         row.of_record(records.len() == 1, records[0], "recorded more than once");
     }

@@ -58,11 +58,12 @@ impl Stage<'_> {
         )
         .await?;
         let url = self.provider.get_or_init(|| server).url();
-        let config = format!("[{OUTSIDE}]\ntype = \"http\"\nurl = {url:?}\nlease = \"8s\"\n");
+        // Each election starts a lease anew, so a longer one of a killed worker would outlast the faults.
+        let config = format!("[{OUTSIDE}]\ntype = \"http\"\nurl = {url:?}\nlease = \"4s\"\n");
         fs::write(self.run.history.dir.join("provider.toml"), config)?;
         // Deadline and `settle` cover the slowest write, as the contract demands.
         let spec = json!({"type": "http", "scan_every": "10s", "send_deadline": "2s", "settle": "3s", "soak": "1s",
-            "breaker": {"probe_every": "1s", "ramp": "1s"}});
+            "max_in_flight": 8, "breaker": {"probe_every": "1s", "ramp": "1s"}});
         let request = plan(
             OUTSIDE,
             &json!({"kind": "Provider", "name": OUTSIDE, "spec": spec}),
