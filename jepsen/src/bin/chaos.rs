@@ -6,6 +6,7 @@
     reason = "its output is its purpose"
 )]
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -57,7 +58,8 @@ async fn main() -> ExitCode {
         }
     };
     match &judged {
-        Ok((_, text)) => println!("{text}"),
+        // The exit code tells the verdict also when a pipe was closed.
+        Ok((_, text)) => drop(writeln!(std::io::stdout(), "{text}")),
         Err(error) => eprintln!("chaos: {error}"),
     }
     ExitCode::from(match judged {

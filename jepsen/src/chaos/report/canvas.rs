@@ -9,7 +9,7 @@ use crate::chaos::{Fields, signed};
 
 const LEFT: i64 = 130;
 const WIDTH: i64 = 1050;
-/// Two lines for the names of faults, one for each lane.
+/// Two lines for the names of faults, one for each lane. A name without room tries the other.
 const TOP: i64 = 30;
 pub(super) const ROW: i64 = 16;
 const INK: &str = "#566072";
@@ -51,9 +51,10 @@ impl Canvas {
                 &tip,
             );
             let x = canvas.x(fault.start) + 2;
-            if x >= free[lane] {
+            if let Some(line) = [lane, 1 - lane].into_iter().find(|line| x >= free[*line]) {
+                let top = [-TOP, -TOP / 2][line];
                 canvas.label(x, top + 11, "start", colour, &fault.f);
-                free[lane] = x + signed(fault.f.len()) * 6;
+                free[line] = x + signed(fault.f.len()) * 6;
             }
         }
         let seconds = span / MS / 1000;
