@@ -102,7 +102,7 @@ impl Stage<'_> {
         }
         let movers = async {
             let all = join_all((0..CRONS.len()).map(|n| Box::pin(self.shuttle(n))));
-            tokio::select! { biased; () = self.run.end_of(Phase::Healing) => {}, _ = all => {} }
+            tokio::select! { biased; () = self.run.end_of(Phase::Draining) => {}, _ = all => {} }
         };
         self.run.trouble(tokio::join!(self.provide(), movers).0);
     }
@@ -128,7 +128,7 @@ impl Stage<'_> {
         }})
     }
 
-    /// Creates the nth cron, and moves it for ever.
+    /// Creates the nth cron, and moves it until the drain begins. It sees its last move through: one left in flight could begin after the last look.
     async fn shuttle(&self, n: usize) {
         let (run, (id, period)) = (self.run, CRONS[n]);
         let (mut client, mut dice) = (
@@ -155,7 +155,11 @@ impl Stage<'_> {
             value["at"] = run.wall_ms().into();
             run.history
                 .note(&self.name, if round == 0 { "cron" } else { "moved" }, value);
-            rest(dice.between(0, period * 1000)).await;
+            run.rest_during(Phase::Healing, dice.between(0, period * 1000))
+                .await;
+            if run.phase() > Phase::Healing {
+                return self.settled.set(self.settled.get() + 1);
+            }
         }
     }
 
@@ -165,8 +169,15 @@ impl Stage<'_> {
             return Ok(());
         };
         let (servers, history) = (&self.run.servers, &self.run.history);
+        insist("the end of all moves", async || {
+            require(
+                self.settled.get() == CRONS.len(),
+                "see the last calls of health",
+            )
+        })
+        .await?;
         for (id, _) in CRONS {
-            let wanted = insist("the end of a move", async || {
+            let wanted = insist("a cron in sync", async || {
                 let health = servers.any(&self.health(id)).await?;
                 require(health["sync"] == "in_sync", &format!("{id}: {health}"))?;
                 Ok(health["provider"].clone())

@@ -30,6 +30,8 @@ pub(in crate::chaos) struct Stage<'a> {
     pub(super) fence: RefCell<BTreeMap<String, i64>>,
     /// Only `moves` has one.
     pub(super) provider: OnceCell<FaultServer>,
+    /// Crons that have made their last move.
+    pub(super) settled: Cell<usize>,
 }
 
 pub(super) fn retry(max_attempts: i64) -> Value {
@@ -53,6 +55,7 @@ impl<'a> Stage<'a> {
             turns: Cell::new(0),
             fence: RefCell::default(),
             provider: OnceCell::new(),
+            settled: Cell::new(0),
             feed_start: RefCell::default(),
         }
     }
