@@ -65,6 +65,16 @@ const RAN: Need = ("a completed run", |c| {
     c.did("run") && c.value["accepted"] == true
 });
 
+const MOVED: &[Need] = &[
+    RAN,
+    ("a move to the provider", |c| {
+        c.did("moved") && c.value["to"] == "outside"
+    }),
+    ("a move to the cluster", |c| {
+        c.did("moved") && c.value["to"] == "native"
+    }),
+];
+
 impl Workload {
     pub(super) fn each() -> Vec<Self> {
         Self::value_variants()[1..].to_vec()
@@ -118,15 +128,7 @@ impl Workload {
                 }),
             ],
             Self::Plans => &[("an applied plan", |c| c.did("inspect"))],
-            Self::Moves => &[
-                RAN,
-                ("a move to the provider", |c| {
-                    c.did("moved") && c.value["to"] == "outside"
-                }),
-                ("a move to the cluster", |c| {
-                    c.did("moved") && c.value["to"] == "native"
-                }),
-            ],
+            Self::Moves => MOVED,
             Self::Lease => &[
                 RAN,
                 ("a stale token refused by the cluster", |c| {
