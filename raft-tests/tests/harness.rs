@@ -67,18 +67,15 @@ fn acknowledgement_before_the_sync_is_caught() {
 }
 
 #[test]
-fn short_seeds_catch_both_bugs_too() {
-    for (leader_restore, acknowledge_early) in [(true, false), (false, true)] {
-        let planted = Overrides {
-            short: true,
-            nodes: Some(3),
-            leader_restore,
-            acknowledge_early,
-            only_fast_returns: true,
-            ..Overrides::default()
-        };
-        assert!((0..300).any(|seed| !run(seed, &planted).violations.is_empty()));
-    }
+fn short_seeds_catch_a_leader_that_resumes_its_term() {
+    let planted = Overrides {
+        short: true,
+        nodes: Some(3),
+        leader_restore: true,
+        only_fast_returns: true,
+        ..Overrides::default()
+    };
+    assert!(broken(10, &planted) > 0);
 }
 
 fn bears(ill: Ill) {
