@@ -128,6 +128,13 @@ impl<'a> Machine<'a> {
                 (StepPurpose::Apply, &[Put], Millis::ZERO)
             };
         row.site.desired = spec.desired.clone();
+        // What the provider has rejected it would reject again, and the job that is there would go on running.
+        if purpose == StepPurpose::Delete
+            && row.operation.ended == Some(StepStatus::Failed)
+            && let Some(job) = &row.checkpoint.observed
+        {
+            row.site.desired.spec.clone_from(&job.spec);
+        }
         row.site.takes_over |= action == ChangeAction::Adopt;
         (row.drift, row.repairs) = (None, Vec::new());
         row.quarantine = row

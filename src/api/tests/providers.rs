@@ -345,6 +345,22 @@ async fn a_throttled_provider_rests_and_a_rejected_step_can_be_replayed() {
 }
 
 #[tokio::test]
+async fn a_job_whose_newest_version_was_rejected_is_pruned_as_it_is() {
+    let mut site = Site::with(json!([job("a", "one")])).await;
+    site.work(0).await;
+    let before = site.jobs["a"]["spec"].clone();
+    site.admin.apply(json!([job("a", "two")]), &[]).await;
+    site.report(&site.begin().await.0, json!({"outcome": "rejected"}))
+        .await;
+    site.admin
+        .apply(json!([]), &["prune", "allow_mass_prune"])
+        .await;
+    site.work(0).await;
+    assert_eq!(site.jobs["a"]["enabled"], false);
+    assert!(before.is_object() && site.jobs["a"]["spec"] == before);
+}
+
+#[tokio::test]
 async fn a_policy_that_comes_after_the_plan_is_asked_before_the_call() {
     let mut site = Site::with(json!([job("a", "one")])).await;
     for (rules, blocked) in [
