@@ -108,7 +108,10 @@ fn is_linked_at_provider(registry: Registry<'_>, key: &[u8], bytes: &[u8]) -> Re
                 .external(&row.site.desired)?
                 .and_then(|entry| entry.resource);
             let is_newest = |spec: ResourceSpec| {
-                spec.version == row.operation.resource_version && spec.desired == row.site.desired
+                // A job may be disabled as it was found.
+                let goes = row.operation.action == punctual_model::control::ChangeAction::Delete;
+                spec.version == row.operation.resource_version
+                    && (goes || spec.desired == row.site.desired)
             };
             Ok(holder.as_ref() == row.site.address().map(|_| &row.name)
                 && registry.resource(&row.name)?.is_some_and(is_newest))
