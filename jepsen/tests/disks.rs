@@ -202,7 +202,7 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
 }
 
 /// On a slow machine there are several tables, and their compaction meets the damage before any read does.
-const COMPACTED: &str = "corrupt data: write";
+const COMPACTED: &str = "see the text above fault=corrupt data: ";
 
 /// Stops a node and flips a bit in its largest table.
 async fn damage(cluster: &mut Cluster, ill: usize) {
@@ -222,6 +222,19 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
     let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
     let api = cluster.api().expect("a client");
     write(&api, "e", 300).await;
+    // The leader itself reads the rows of an operation.
+    let cancel =
+        json!({"action": "cancel", "filter": {"queue": "q", "state": ["ready"]}, "rate": 20});
+    let begun = api
+        .post("/v1/operations", &cancel)
+        .await
+        .expect("an answer");
+    let operation = format!(
+        "/v1/operations/{}",
+        begun.body["operation"].as_str().expect("its id")
+    );
+    let paused = api.post(&format!("{operation}:pause"), &json!({})).await;
+    assert!(paused.is_ok_and(|answer| answer.ok()));
     damage(&mut cluster, 0).await;
     cluster.spawn(0).expect("a process");
     let says_so = || async {
@@ -229,7 +242,12 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
             return Some(());
         }
         let _read = api
-            .at(0, Method::GET, &format!("{EXECUTIONS}?limit=1000"), None)
+            .at(
+                0,
+                Method::GET,
+                &format!("{EXECUTIONS}?page_size=1000"),
+                None,
+            )
             .await;
         let ready = api.at(0, Method::GET, "/readyz", None).await.ok()?;
         (!ready.ok() && ready.body.to_string().contains("cannot be read")).then_some(())
@@ -237,17 +255,9 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
     wait::until("readiness to say it", WIDE, says_so)
         .await
         .expect("said");
-    // The leader itself reads the rows of an operation.
-    let cancel = json!({"action": "cancel", "filter": {"queue": "q", "state": ["ready"]}});
-    let _it_may_be_gone = api
-        .retry(
-            Method::POST,
-            "/v1/operations",
-            Some(&cancel),
-            Duration::from_secs(2),
-        )
-        .await;
+    let _it_may_be_gone = api.post(&format!("{operation}:resume"), &json!({})).await;
     let said = stopped(&mut cluster, 0).await;
+    println!("{}", said.lines().last().unwrap_or_default());
     assert!(
         said.contains("punctual backup restore") || cluster.log_has(0, COMPACTED),
         "{said}"
