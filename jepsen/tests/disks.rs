@@ -201,8 +201,10 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
     write(&api, "new", 1).await;
 }
 
-/// On a slow machine there are several tables, and their compaction meets the damage before any read does.
-const COMPACTED: &str = "see the text above fault=corrupt data: ";
+/// A compaction may meet the damage before any read does; the next write or flush fails then.
+fn compaction_met_it(cluster: &Cluster, node: usize) -> bool {
+    cluster.log_has(node, "corrupt data: write") || cluster.log_has(node, "corrupt data: flush")
+}
 
 /// Stops a node and flips a bit in its largest table.
 async fn damage(cluster: &mut Cluster, ill: usize) {
@@ -238,7 +240,7 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
     damage(&mut cluster, 0).await;
     cluster.spawn(0).expect("a process");
     let says_so = || async {
-        if cluster.log_has(0, COMPACTED) {
+        if compaction_met_it(&cluster, 0) {
             return Some(());
         }
         let _read = api
@@ -259,7 +261,7 @@ async fn a_lone_node_says_that_its_state_is_damaged_and_stops_when_it_cannot_lea
     let said = stopped(&mut cluster, 0).await;
     println!("{}", said.lines().last().unwrap_or_default());
     assert!(
-        said.contains("punctual backup restore") || cluster.log_has(0, COMPACTED),
+        said.contains("punctual backup restore") || compaction_met_it(&cluster, 0),
         "{said}"
     );
 }
@@ -286,14 +288,14 @@ async fn a_node_that_cannot_read_its_state_leaves_the_work_to_the_others() {
     let (ill, other) = ((leader + 1) % 3, (leader + 2) % 3);
     damage(&mut cluster, ill).await;
     cluster.spawn(ill).expect("a process");
-    assert!(cluster.ready(WIDE).await.is_ok() || cluster.log_has(ill, COMPACTED));
+    assert!(cluster.ready(WIDE).await.is_ok() || compaction_met_it(&cluster, ill));
     for i in 0..300 {
         let path = format!("{EXECUTIONS}/e-{i}");
         let _gone_after_the_bad_one = api.at(ill, Method::GET, &path, None).await;
     }
     let said = stopped(&mut cluster, ill).await;
     assert!(
-        said.contains("cannot read its own state") || cluster.log_has(ill, COMPACTED),
+        said.contains("cannot read its own state") || compaction_met_it(&cluster, ill),
         "{said}"
     );
     assert_kept(&api, other, "e", 300).await;
