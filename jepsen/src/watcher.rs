@@ -123,7 +123,7 @@ async fn work(
     refused: Arc<Mutex<BTreeMap<usize, (Instant, String)>>>,
     stop: Arc<AtomicBool>,
 ) {
-    let worker = format!("watcher-{number}-{}", std::process::id());
+    let worker = format!("watcher-{queue}-{number}-{}", std::process::id());
     let path = format!("/v1/queues/{queue}/leases:claim");
     let (mut node, mut call) = (number, 0_u64);
     while !stop.load(Ordering::Relaxed) {

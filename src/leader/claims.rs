@@ -17,6 +17,8 @@ use crate::proposer::Parcel;
 use crate::{Claim, Claimed};
 use punctual_base::ids::{ExecutionId, QueueId, WorkerId};
 use punctual_model::command::outcome::ReportResult;
+use punctual_model::lease::Lease;
+use punctual_state::resident::{LeaseKey, Resident};
 
 /// A claim as it arrives.
 #[derive(Debug)]
@@ -65,6 +67,25 @@ impl Waiter {
     #[must_use]
     pub fn is_gone(&self) -> bool {
         self.reply.is_closed()
+    }
+
+    /// The live leases that a claim with the same worker and request id got, in the queues and tenants of this one. Both
+    /// names are the caller's choice, so they open nothing that its token does not.
+    pub fn earlier_leases<'a>(
+        &'a self,
+        resident: &'a Resident,
+    ) -> impl Iterator<Item = &'a LeaseKey> {
+        let claim = &self.claim;
+        let request = claim.request_id.clone();
+        let keys = request.and_then(|id| resident.claims.get(&(claim.worker.clone(), id)));
+        let is_asked = move |lease: &Lease| {
+            let is_its_queue = |id| resident.queue_numbers.get(id) == Some(&lease.queue);
+            let tenants = claim.tenants.as_ref();
+            (claim.queues.is_empty() || claim.queues.iter().any(is_its_queue))
+                && tenants.is_none_or(|tenants| tenants.contains(&lease.tenant))
+        };
+        let keys = keys.into_iter().flatten();
+        keys.filter(move |key| resident.leases.get(*key).is_some_and(is_asked))
     }
 }
 
@@ -133,12 +154,13 @@ impl Claims {
         self.by_id.get_mut(&id)
     }
 
-    /// The claim with this request id, if it is still being served.
+    /// The claim that `claim` repeats, if it is still being served: the same worker, request id, queues and tenants.
     #[must_use]
-    pub fn of_request(&self, worker: &WorkerId, request: &str) -> Option<u64> {
-        self.by_request
-            .get(&(worker.clone(), request.to_owned()))
-            .copied()
+    pub fn repeated_by(&self, claim: &Claim) -> Option<u64> {
+        let name = (claim.worker.clone(), claim.request_id.clone()?);
+        let id = *self.by_request.get(&name)?;
+        let earlier = &self.by_id.get(&id)?.claim;
+        (earlier.queues == claim.queues && earlier.tenants == claim.tenants).then_some(id)
     }
 
     /// Claims of a worker.
@@ -377,10 +399,8 @@ mod tests {
             claims.admit(claim(id, &["q"], Some("a")));
             claims.wait(id);
         }
-        assert_eq!(
-            claims.of_request(&WorkerId::new("w2").expect("a name"), "r2"),
-            Some(2)
-        );
+        assert_eq!(claims.repeated_by(&claim(2, &["q"], None).claim), Some(2));
+        assert_eq!(claims.repeated_by(&claim(2, &["r"], None).claim), None);
         let later = Instant::now() + std::time::Duration::from_secs(2);
         assert_eq!(claims.overdue(later), [1, 2]);
         for id in 1..5 {

@@ -54,9 +54,7 @@ impl Office {
         }
         let id = new.id;
         let worker = new.claim.worker.clone();
-        if let Some(request) = &new.claim.request_id
-            && let Some(earlier) = self.claims.of_request(&worker, request)
-        {
+        if let Some(earlier) = self.claims.repeated_by(&new.claim) {
             if self.claims.get(earlier).is_some_and(|w| w.granting) {
                 // It gets the same leases, once they are granted.
                 self.deferred.entry(earlier).or_default().push(new);
@@ -106,19 +104,9 @@ impl Office {
 
     /// Whether leases of an earlier claim with the same request id live.
     fn has_replay(&self, id: u64) -> bool {
-        let Some((worker, request)) = self.request_of(id) else {
-            return false;
-        };
-        self.shared
-            .replica
-            .resident()
-            .claims
-            .contains_key(&(worker, request))
-    }
-
-    fn request_of(&self, id: u64) -> Option<(WorkerId, String)> {
-        let claim = &self.claims.get(id)?.claim;
-        Some((claim.worker.clone(), claim.request_id.clone()?))
+        let resident = self.shared.replica.resident();
+        let waiter = self.claims.get(id);
+        waiter.is_some_and(|w| w.earlier_leases(&resident).next().is_some())
     }
 
     /// Notes the queues of a claim whose lines must be read further. Answers whether there are any.
@@ -332,12 +320,12 @@ impl Office {
 
     /// The live leases that an earlier claim with the same request id got.
     fn replay(&self, id: u64) -> Vec<Granted> {
-        let Some(name) = self.request_of(id) else {
+        let Some(waiter) = self.claims.get(id) else {
             return Vec::new();
         };
         let reader = self.shared.replica.read();
         let mut leases = Vec::new();
-        for key in reader.claims.get(&name).into_iter().flatten() {
+        for key in waiter.earlier_leases(&reader) {
             match reader.execution(key.1, &key.0) {
                 Ok(Some(Found::Open(execution, Some(lease)))) => leases.push(Granted {
                     lease: *lease,

@@ -169,6 +169,31 @@ async fn a_repeated_request_id_gets_the_same_live_leases_also_after_failover() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_equal_request_id_gets_no_lease_of_other_queues_or_tenants() {
+    let cluster = Cluster::one(5).await;
+    let leader = cluster.leader().await;
+    submit(&leader, "work", START, 1).await;
+    submit(&leader, "other", START, 2).await;
+    let named = |queue| {
+        let mut claim = a_claim(&worker("w"), queue, 3, Millis::secs(1));
+        claim.request_id = Some("1".into());
+        claim
+    };
+    let first = leader.claim(named("work")).await.expect("an answer");
+    assert_eq!(first.leases.len(), 1);
+
+    let mut of_a_stranger = named("work");
+    of_a_stranger.tenants = Some([TenantNo(77)].into());
+    let nothing = leader.claim(of_a_stranger).await.expect("an answer");
+    assert!(nothing.leases.is_empty(), "{nothing:?}");
+
+    let other = leader.claim(named("other")).await.expect("an answer");
+    assert_eq!((other.leases.len(), other.replayed), (2, false));
+    let again = leader.claim(named("work")).await.expect("an answer");
+    assert_eq!(again.leases, first.leases);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repeat_while_the_first_call_is_under_way_takes_its_place() {
     let cluster = Cluster::one(6).await;
     cluster.commit_within(30);
