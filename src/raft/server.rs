@@ -41,6 +41,8 @@ const LAG_PAUSE: Duration = Duration::from_millis(200);
 /// How far above this node's term one of a node may be that is no member here: as far as elections go while this node is
 /// behind, which is why it does not know the new member yet.
 const LEAP_MAX: u64 = 1 << 20;
+/// The same for a member: years of elections. A term just below the end of the range would leave no room for the next one.
+const MEMBER_LEAP_MAX: u64 = 1 << 32;
 
 /// The receiving side of one node.
 pub(super) struct Server<R: NodeRuntime> {
@@ -86,8 +88,12 @@ fn refusal<R: NodeRuntime>(
     if !request.is_sound() && !planted("term_overflows") {
         return Some("a term or an index in it is beyond all that a cluster can reach");
     }
-    if request.term()? <= shared.vote().term.saturating_add(LEAP_MAX) {
+    let leap = request.term()?.saturating_sub(shared.vote().term);
+    if leap <= LEAP_MAX {
         return None;
+    }
+    if leap > MEMBER_LEAP_MAX && !planted("term_overflows") {
+        return Some("its term is further above this node's than elections can have gone");
     }
     // Before its first members a node follows the cluster that adds it.
     let applied = shared.machine.applied().membership?;

@@ -4,8 +4,9 @@
 //! 1. Nothing but the handshake is read from whoever has not proven itself.
 //! 2. Every wait for the other side has an end: the handshake, a frame, and a connection on which nothing is asked.
 //! 3. The memory of requests is bounded, for all connections of a lane together and for each.
+//! 4. Whoever has not proven itself keeps nobody out: when there is no room, the oldest of them makes way.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +61,8 @@ struct Listener {
     parts: ListenParts,
     /// What is left of [`kib_max`]. A lane has its own, so that forwarded requests never hold back a heartbeat.
     kib: BTreeMap<Lane, Arc<Semaphore>>,
+    /// Numbers of the connections whose handshake is not over.
+    unproven: Mutex<BTreeSet<u64>>,
 }
 
 fn kib(count: u32) -> Arc<Semaphore> {
@@ -73,6 +76,7 @@ pub fn listen(socket: TcpListener, parts: ListenParts) -> TaskHandle {
     let listener = Arc::new(Listener {
         parts,
         kib: Lane::ALL.map(|lane| (lane, kib(kib_max(lane)))).into(),
+        unproven: Mutex::default(),
     });
     rt.spawn("peer listener", Box::pin(accept(socket, listener)))
 }
@@ -83,9 +87,6 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
     let connections: Arc<Mutex<BTreeMap<u64, AbortOnDrop>>> = Arc::default();
     let mut number = 0_u64;
     loop {
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
-            return;
-        };
         let stream = match socket.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -94,11 +95,19 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
                 continue;
             }
         };
+        if room.available_permits() == 0 {
+            let oldest = listener.unproven.lock().pop_first();
+            drop(oldest.map(|oldest| connections.lock().remove(&oldest)));
+        }
+        let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
+            return;
+        };
         number += 1;
+        listener.unproven.lock().insert(number);
         let (mine, serving) = (number, Arc::clone(&listener));
         let registry = Arc::downgrade(&connections);
         let task = async move {
-            serve(stream, &serving, permit).await;
+            serve(stream, mine, &serving, permit).await;
             if let Some(registry) = registry.upgrade() {
                 registry.lock().remove(&mine);
             }
@@ -111,14 +120,16 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
     }
 }
 
-async fn serve(stream: TcpStream, listener: &Listener, _permit: OwnedSemaphorePermit) {
+async fn serve(stream: TcpStream, number: u64, listener: &Listener, _permit: OwnedSemaphorePermit) {
     let parts = &listener.parts;
     let shaking = async {
         let mut stream = secured(stream, &parts.presence).await?;
         let hello = parts.presence.hear(&mut stream, parts.rt.as_ref()).await?;
         Some((stream, hello))
     };
-    let Ok(Some((stream, hello))) = timeout(HANDSHAKE, shaking).await else {
+    let shaken = timeout(HANDSHAKE, shaking).await;
+    listener.unproven.lock().remove(&number);
+    let Ok(Some((stream, hello))) = shaken else {
         return;
     };
     let Some(lane) = listener.kib.get(&hello.lane) else {

@@ -386,7 +386,12 @@ async fn a_term_out_of_reach_is_taken_from_nobody_and_a_leap_from_members_only()
     let added = subject.node.add_learner(2, NodeAddress::default()).await;
     assert_eq!(added, Ok(()));
     let term = subject.node.status().term;
-    for (from, far) in [(2, u64::MAX), (777, u64::MAX), (777, 1 << 21)] {
+    for (from, far) in [
+        (2, u64::MAX),
+        (2, (1 << 53) - 1),
+        (777, u64::MAX),
+        (777, 1 << 21),
+    ] {
         let reply = ask_for_vote(&subject, from, far).await?;
         assert!(matches!(reply, Reply::Failed(_)), "{from} {far}: {reply:?}");
     }
