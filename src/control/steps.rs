@@ -128,9 +128,9 @@ impl<'a> Machine<'a> {
                 (StepPurpose::Apply, &[Put], Millis::ZERO)
             };
         row.site.desired = spec.desired.clone();
-        // What the provider has rejected it would reject again, and the job that is there would go on running.
+        // A version that the provider has not taken it may reject, and the job that is there would go on running.
         if purpose == StepPurpose::Delete
-            && row.operation.ended == Some(StepStatus::Failed)
+            && row.operation.ended != Some(StepStatus::Succeeded)
             && let Some(job) = &row.checkpoint.observed
         {
             row.site.desired.spec.clone_from(&job.spec);
@@ -367,11 +367,25 @@ impl<'a> Machine<'a> {
                     "its operation has succeeded; to stop managing it, set orphan and prune it",
                 );
             }
-            ResourceAction::Abandon => {
-                (row.operation.ended, row.operation.blocked) = (Some(StepStatus::Cancelled), None);
-                (row.may_have_applied, row.source, row.quarantine) = (None, None, None);
-            }
+            ResourceAction::Abandon => self.abandon(),
         }
         Ok(())
+    }
+
+    /// Gives the operation up, with its unresolved call. A move whose new job does not run yet is turned round instead:
+    /// without its source, a repair would start the new job beside the old one.
+    fn abandon(&mut self) {
+        let row = &mut *self.row;
+        (row.may_have_applied, row.quarantine) = (None, None);
+        let step = MOVE.get(row.operation.step as usize);
+        let is_moving = row.source.is_some() && row.operation.purpose == StepPurpose::Move;
+        if is_moving && !matches!(step, Some(Soak | DeleteSource)) {
+            return self.undo("an operator abandoned it");
+        }
+        (row.operation.ended, row.operation.blocked) = (Some(StepStatus::Cancelled), None);
+        if row.source.take().is_some() {
+            // It may be the job of the other side.
+            row.checkpoint.observed = None;
+        }
     }
 }

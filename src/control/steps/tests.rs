@@ -111,6 +111,30 @@ impl World {
         });
     }
 
+    /// Only before the new job of a move runs: elsewhere the operator takes over what this model checks.
+    fn abandon(&mut self, i: usize) {
+        let row = &mut self.rows[i];
+        let is_early = !matches!(row.step(), None | Some(Soak | DeleteSource));
+        if row.operation.purpose == StepPurpose::Move && is_early {
+            let command = SteerResource {
+                action: ResourceAction::Abandon,
+                ..SteerResource::default()
+            };
+            Machine::new(row, self.now, self.token)
+                .steer(&command)
+                .unwrap();
+            self.met.insert("abandoned".into());
+            self.lose_lease(i);
+        }
+    }
+
+    /// Its worker may go on all the same.
+    fn lose_lease(&mut self, i: usize) {
+        let worker = self.workers[i].take();
+        self.network
+            .extend(worker.and_then(|worker| Some((worker.place, worker.call?))));
+    }
+
     fn plan(&mut self, i: usize) {
         let (choice, content, row) = (self.below(4), self.below(2), &self.rows[i]);
         if row.source.is_some() {
@@ -323,12 +347,8 @@ impl World {
             0..=2 => self.plan(i),
             3 => self.change_policy(),
             4 => self.steer(i, ResourceAction::Undo),
-            // The lease is lost, and its worker may go on all the same.
-            5 | 6 => self.network.extend(
-                self.workers[i]
-                    .take()
-                    .and_then(|worker| Some((worker.place, worker.call?))),
-            ),
+            5 | 6 => self.lose_lease(i),
+            10 => self.abandon(i),
             7 | 8 if !self.network.is_empty() => {
                 let which = self.below(self.network.len());
                 let (place, call) = self.network.swap_remove(which);
@@ -359,10 +379,10 @@ fn old_work_never_overwrites_newer_intent_and_everything_converges() {
                 "seed {seed}: {row:#?}"
             );
             let desired = row.site.desired.clone();
-            assert_eq!(
-                desired != wanted.desired,
-                row.operation.purpose == StepPurpose::Undo
-            );
+            if wanted.held_until.is_none() {
+                let is_undo = row.operation.purpose == StepPurpose::Undo;
+                assert_eq!(desired != wanted.desired, is_undo);
+            }
             let job = wanted
                 .held_until
                 .is_none()
@@ -376,6 +396,7 @@ fn old_work_never_overwrites_newer_intent_and_everything_converges() {
         met.append(&mut world.met);
     }
     for rare in [
+        "abandoned",
         "fenced off",
         "limit",
         "policy_recheck",
@@ -386,5 +407,26 @@ fn old_work_never_overwrites_newer_intent_and_everything_converges() {
         "resource.quarantine",
     ] {
         assert!(met.contains(rare), "{rare}");
+    }
+}
+
+#[test]
+fn a_pruned_job_is_disabled_as_it_was_seen_unless_its_newest_version_was_taken() {
+    for (ended, sent) in [
+        (None, "seen"),
+        (Some(StepStatus::Failed), "seen"),
+        (Some(StepStatus::Cancelled), "seen"),
+        (Some(StepStatus::Succeeded), "newest"),
+    ] {
+        let (mut row, mut spec) = (Reconciliation::default(), ResourceSpec::default());
+        row.operation.ended = ended;
+        row.checkpoint.observed = Some(ObservedJob {
+            spec: "seen".into(),
+            ..ObservedJob::default()
+        });
+        spec.desired.spec = "newest".into();
+        let (plan, action) = (ChangePlan::default(), ChangeAction::Delete);
+        Machine::new(&mut row, Timestamp::EPOCH, 1).intend(&spec, &plan, action, Millis::ZERO);
+        assert_eq!(row.site.desired.spec, sent, "{ended:?}");
     }
 }
