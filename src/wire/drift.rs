@@ -64,6 +64,10 @@ impl ResourceHealth {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReconciliationCheckpoint {
+    /// The id of its resource.
+    pub resource_id: String,
+    /// Where it is observed.
+    pub provider: String,
     /// Its name there.
     pub external_name: String,
     /// The version that was last verified; 0: none.
@@ -74,6 +78,14 @@ pub struct ReconciliationCheckpoint {
     pub updated_at: Option<Instant>,
     /// Who saw it.
     pub adapter_version: Option<String>,
+    /// How far scans have come: when the provider's last complete one began.
+    pub cursor: Option<Instant>,
+    /// The provider's last error; `null` also if the token does not see payloads.
+    pub last_error: Option<String>,
+    /// Idempotency token of the call whose outcome is not known yet.
+    pub token: Option<String>,
+    /// When that call was allowed.
+    pub sent_at: Option<Instant>,
 }
 
 /// A change that no plan made.
@@ -96,6 +108,8 @@ pub struct Drift {
 pub struct ResourceOperation {
     /// Never used again.
     pub operation_id: String,
+    /// The id of its resource.
+    pub resource_id: String,
     /// The plan that wrote the version.
     pub plan_id: String,
     /// Why it exists.
@@ -104,6 +118,8 @@ pub struct ResourceOperation {
     pub resource_version: u64,
     /// The version that was verified before it; 0: none.
     pub prior_version: u64,
+    /// It is a move that `undo` can turn round; everything else goes back by a rollback.
+    pub undoable: bool,
     /// Version of the set of policies by which it was last evaluated.
     pub policy_version: u64,
     /// SHA-256 of the call of its step; the first half is the token.

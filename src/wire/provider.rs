@@ -46,6 +46,8 @@ pub struct ProviderInstance {
     /// What it is.
     #[serde(rename = "type")]
     pub kind: ProviderType,
+    /// Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there.
+    pub settings: ProviderSpec,
     /// Name of its queue, and of the schedule of its scans in the tenant `sys`.
     pub queue: String,
     /// The state of its brake; `null`: it has none.

@@ -159,9 +159,11 @@ async fn a_hung_provider_delays_no_other() {
         bad.requests() >= before + 7
     })
     .await;
-    eprintln!(
-        "20 changes: {alone:.2?} alone, {:.2?} beside a hung provider",
-        good_takes(&rig, 2).await
+    let beside = good_takes(&rig, 2).await;
+    within(
+        "20 changes beside a hung provider",
+        beside,
+        2 * alone + SECOND,
     );
     assert!(bad.jobs().is_empty());
     bad.set(Faults::default());
@@ -195,7 +197,13 @@ async fn an_outage_opens_the_breaker_once_and_no_deletion_is_done_early() {
             .to_owned()
     };
     let (began, before, opened) = (Instant::now(), bad.requests(), since(&rig).await);
-    let beside = good_takes(&rig, 1).await;
+    within(
+        "20 changes elsewhere",
+        good_takes(&rig, 1).await,
+        5 * SECOND,
+    );
+    let engaged = "punctual_provider_brake_engaged{provider=\"bad\"}";
+    until("its metric", true, async || rig.metric(engaged).await > 0.0).await;
     rig.kill_leader().await;
     sleep(SECOND * size(5, 300)).await;
     let (calls, seconds) = ((bad.requests() - before) as u64, began.elapsed().as_secs());
@@ -207,7 +215,7 @@ async fn an_outage_opens_the_breaker_once_and_no_deletion_is_done_early() {
     assert_eq!(rig.health("bad39").await["sync"], "deleting");
     bad.set(Faults::default());
     eprintln!(
-        "{calls} calls in an outage of {seconds} s; 20 changes elsewhere in {beside:.2?}; drained in {:.1?}",
+        "{calls} calls in an outage of {seconds} s; drained in {:.1?}",
         rig.settled().await
     );
     assert_eq!(
@@ -262,11 +270,8 @@ async fn the_drift_of_one_tenant_neither_delays_another_nor_shows_its_evidence()
         .iter()
         .filter(|write| (applied..sent).contains(&write.at))
         .count();
-    eprintln!(
-        "beside {count} drifts a change was sent after {:.0?} and {ahead} repairs",
-        sent - applied
-    );
-    assert!(ahead < 24);
+    within("a change beside the drifts is sent", sent - applied, SECOND);
+    assert!(ahead < 24, "{ahead} of {count} repairs went first");
 
     for (tenant, may) in [("default", false), ("b", true)] {
         let token = rig.token(json!({"token": format!("of-{tenant}"), "roles": ["operator"], "tenants": [tenant], "payloads": true})).await;

@@ -107,9 +107,10 @@ async fn changes_by_sql_are_found_by_scans_and_treated_by_their_risk() {
         rig.shows(name, "/drift/kind", kind).await;
         assert_eq!(rig.health(name).await["drift"]["class"], "approval");
     }
-    eprintln!(
-        "drift classed after {:.1?}, with a scan every 2 s",
-        began.elapsed()
+    within(
+        "drift is classed",
+        began.elapsed(),
+        Duration::from_secs(2 * 2),
     );
     for name in ["edited", "disabled", "elsewhere"] {
         rig.shows(name, "/operation/purpose", "repair").await;
@@ -126,6 +127,8 @@ async fn changes_by_sql_are_found_by_scans_and_treated_by_their_risk() {
     };
     let first = age().await;
     until("drift grows older", true, async || age().await > first).await;
+    let is_shown = async || rig.metric("punctual_drift_age_seconds").await > 0.0;
+    until("the metric of its age", true, is_shown).await;
 
     rig.steer("deleted", "repair").await;
     postgres.sql("select cron.unschedule('twin')");

@@ -29,6 +29,12 @@ pub(super) fn size<T>(small: T, full: T) -> T {
     }
 }
 
+/// Fails if `took` is above `bound`, at full size: only that is meant for a quiet machine.
+pub(super) fn within(what: &str, took: Duration, bound: Duration) {
+    eprintln!("{what}: {took:.2?}, of {bound:.2?} at most");
+    assert!(size(true, took <= bound), "{what}");
+}
+
 /// Polls until `look` gives `wanted`; answers how long that took.
 pub(super) async fn until<T: PartialEq<W> + std::fmt::Debug, W: std::fmt::Debug>(
     what: &str,
@@ -230,6 +236,16 @@ impl Rig {
             .await
             .unwrap()
             .body
+    }
+
+    /// The value of one series of the first node's metrics.
+    pub(super) async fn metric(&self, series: &str) -> f64 {
+        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        let url = format!("{}/metrics", self.cluster.url(0));
+        let answer = client.get(url).bearer_auth(jepsen::cluster::TOKEN).send();
+        let text = answer.await.unwrap().text().await.unwrap();
+        let value = |line: &str| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok();
+        text.lines().find_map(value).expect(series)
     }
 
     pub(super) async fn post(&self, path: &str, body: Value) -> Value {

@@ -64,6 +64,7 @@ impl Onlooker<'_> {
         wire::ProviderInstance {
             name: name.clone(),
             kind: row.settings.kind,
+            settings: super::provider::settings_out(&row.settings),
             queue: system::queue(name),
             breaker,
             paused,
@@ -107,10 +108,12 @@ impl Onlooker<'_> {
         });
         wire::ResourceOperation {
             operation_id: format!("{}.{}", spec.resource_id, operation.number),
+            resource_id: spec.resource_id.clone(),
             plan_id: plan_id(&spec.plan).to_owned(),
             purpose: operation.purpose,
             resource_version: operation.resource_version,
             prior_version: operation.prior_version,
+            undoable: row.source.is_some() && operation.purpose == StepPurpose::Move,
             policy_version: operation.evaluation.policy_version,
             request_hash: operation.request_hash.clone(),
             steps: operation.steps.clone(),
@@ -168,18 +171,25 @@ impl Onlooker<'_> {
             .unwrap_or_default();
         let (shown, checkpoint) = (self.provider(&provider), &row.checkpoint);
         let operation = self.operation(spec, &row, &shown);
-        if let Some((_, name)) = row.site.address().or(row.watched()) {
+        if let Some((at, name)) = row.site.address().or(row.watched()) {
             // A scan vouches for what it had no doubt about.
             let seen_at = checkpoint
                 .updated_at
                 .max(provider.watermark.filter(|_| row.execution.is_none()));
             health.fresh = seen_at.is_some_and(|at| self.is_fresh(&provider, at));
+            let sent = row.may_have_applied.as_ref();
             health.observed = Some(wire::ReconciliationCheckpoint {
+                resource_id: operation.resource_id.clone(),
+                provider: at.to_owned(),
                 external_name: name.to_owned(),
                 observed_version: checkpoint.observed_version,
                 observed_hash: checkpoint.observed.as_ref().map(drift::observed_hash),
                 updated_at: seen_at.map(Into::into),
                 adapter_version: checkpoint.adapter_version.clone(),
+                cursor: shown.watermark,
+                last_error: operation.last_error.clone(),
+                token: sent.map(|sent| sent.token.clone()),
+                sent_at: sent.map(|sent| sent.at.into()),
             });
             let is_scanned = operation.status == StepStatus::Succeeded
                 && row.operation.blocked.is_none()

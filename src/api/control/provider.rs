@@ -35,6 +35,23 @@ fn defaults() -> wire::ProviderSpec {
     }
 }
 
+pub(super) fn settings_out(settings: &ProviderSettings) -> wire::ProviderSpec {
+    wire::ProviderSpec {
+        kind: Some(settings.kind),
+        cluster: settings.cluster.clone(),
+        time_zone: settings.time_zone.clone(),
+        max_in_flight: Some(settings.max_in_flight),
+        send_deadline: Some(settings.send_deadline.into()),
+        settle: Some(settings.settle.into()),
+        token_ttl: settings.token_ttl.map(Into::into),
+        unknown_budget: Some(settings.unknown_budget.into()),
+        scan_every: Some(settings.scan_every.into()),
+        soak: Some(settings.soak.into()),
+        rate: None,
+        breaker: None,
+    }
+}
+
 pub(super) fn kind_of(provider: &DesiredState) -> ProviderType {
     serde_json::from_str::<wire::ProviderSpec>(&provider.spec)
         .ok()

@@ -3,8 +3,7 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::{
-    AuditRecord, ControlSummary, DriftKind, Page, ResourceHealth, StepPurpose, StepStatus,
-    SyncState,
+    AuditRecord, ControlSummary, DriftKind, Page, ResourceHealth, StepStatus, SyncState,
 };
 
 use super::{List, drawn, list};
@@ -110,11 +109,7 @@ fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
             "Approve",
             open.is_some_and(|it| it.approvals_missing > 0),
         ),
-        (
-            "undo",
-            "Undo the move",
-            open.is_some_and(|it| it.purpose == StepPurpose::Move),
-        ),
+        ("undo", "Undo the move", open.is_some_and(|it| it.undoable)),
         ("abandon", "Abandon", is_stuck && open.is_some()),
         ("reconcile", "Observe now", is_outside),
         (

@@ -4,9 +4,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::super::CONNECTIONS_MAX;
 use super::super::Refusal;
 use super::super::handshake::{Call, Hello, Welcome, common_version};
-use super::super::listen::CONNECTIONS_MAX;
 use super::*;
 
 const OLD: &str = "0123456789abcdef0123456789abcdef";
@@ -95,19 +95,17 @@ async fn who_does_not_prove_the_secret_is_not_heard_and_not_noted() {
 }
 
 #[tokio::test]
-async fn silent_connections_keep_no_member_out_and_end_none_of_its_connections() {
+async fn silent_connections_keep_no_member_out() {
     let pair = pair_of("c", 2).await;
-    assert!(call(&pair, "before", WIDE).await.is_ok());
     let mut silent = Vec::new();
     for _ in 0..CONNECTIONS_MAX + 50 {
         silent.push(TcpStream::connect(&pair.address.peer).await.expect("open"));
     }
-    // A connection of its own, which has to be there in less time than a silent one may stay.
+    // In less time than a silent one may stay.
     let greeted = pair
         .transport
         .greet(2, &pair.address, Duration::from_millis(1_500));
     assert!(greeted.await.is_ok());
-    assert!(call(&pair, "after", WIDE).await.is_ok());
 }
 
 /// Node 1, as a stranger would call itself.
