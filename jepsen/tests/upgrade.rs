@@ -50,11 +50,11 @@ async fn readers(cluster: &Cluster, api: &Api, wanted: u64) -> Option<usize> {
 }
 
 /// A schedule with the field that the next version brings.
-async fn put_newer(api: &Api) -> Answer {
+async fn put_newer(api: &Api, query: &str) -> Answer {
     let body = json!({
         "rule": {"every": "1h"}, "queue": "later", "kind": "k", "pause_after_failures": 3,
     });
-    let path = format!("{SCHEDULES}/newer");
+    let path = format!("{SCHEDULES}/newer{query}");
     api.retry(Method::PUT, &path, Some(&body), WIDE)
         .await
         .expect("an answer")
@@ -100,8 +100,10 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
     let workers = Watchers::start(&api, "jobs", 2);
     let mut jobs = BTreeSet::new();
     for node in 0..3 {
-        let refused = put_newer(&api).await;
-        assert_eq!(refused.body["code"], "upgrade_unfinished", "{refused:?}");
+        for query in ["", "?dry_run=true"] {
+            let refused = put_newer(&api, query).await;
+            assert_eq!(refused.body["code"], "upgrade_unfinished", "{refused:?}");
+        }
         assert_eq!(level(&api).await, Some(old));
         restart(&mut cluster, node, AFTER).await;
         submit_jobs(&api, node, &mut jobs).await;
@@ -114,7 +116,7 @@ async fn nodes_are_upgraded_one_by_one_under_load_and_none_goes_back() {
         fires_on(&watchers, 20).await;
     }
     reaches(&api, old + 1).await;
-    let taken = put_newer(&api).await;
+    let taken = put_newer(&api, "").await;
     assert!(taken.ok(), "{taken:?}");
 
     refuses_to_go_back(&mut cluster).await;

@@ -155,7 +155,9 @@ impl Api {
             under_way: UnderWay::default(),
             locks: Locks::default(),
             access: access::Notes::default(),
-            backups: Arc::new(Semaphore::new(handlers::backup::SENT_MAX)),
+            backups: Arc::new(Semaphore::new(
+                punctual_wire::limits::BACKUPS_AT_ONCE.longest(),
+            )),
             consumers: Arc::new(Semaphore::new(
                 punctual_wire::limits::FEED_CONSUMERS.longest(),
             )),

@@ -109,6 +109,16 @@ bounds! {
     ZONE_FILE_BYTES: 1 ..= 65_536 "bytes", "TZif file of a time zone.";
     MOVES_EXAMINED: 1 ..= 10_000 "items", "Schedules that one dry run of a calendar or of zone data examines; it ends with a cursor.";
     MOVES_AHEAD_MS: 0 ..= 31_622_400_000 "ms", "How far ahead such a dry run looks.";
+    COMPUTING_MS: 0 ..= 2_000 "ms", "How long such a dry run, or a forecast, goes on reading schedules; it ends with a cursor or a smaller sample.";
+    DEAD_LETTER_GROUPS: 0 ..= 1_000 "items", "Groups of dead letters in an answer; `complete` says whether there are more.";
+    DEAD_LETTER_GROUP_ROWS: 0 ..= 20_000 "items", "Rows that such an answer adds up.";
+    STATS_TENANTS: 0 ..= 1_000 "items", "Tenants in the statistics of a queue.";
+    EXPLAIN_TENANTS: 0 ..= 20 "items", "Tenants whose work the explanation of a queue looks at.";
+    EXPLAIN_READY: 0 ..= 1_000 "items", "Ready executions that it looks at.";
+    EXPLAIN_KEYS: 0 ..= 10 "items", "Concurrency keys of a tenant at which it looks for parked work.";
+    EXPLAIN_PARKED: 0 ..= 400 "items", "Parked executions that it looks at.";
+    EXPLAIN_GROUPS: 0 ..= 50 "items", "Groups of like work that it shows.";
+    BACKUPS_AT_ONCE: 0 ..= 2 "items", "Backups that a node sends at a time.";
     FORECAST_MINUTES: 1 ..= 1_440 "items", "Minutes of a forecast.";
     FORECAST_SAMPLE: 1 ..= 10_000 "items", "Schedules that a forecast computes, about; of more it takes a sample.";
     FORECAST_NAMES: 1 ..= 1_000_000 "items", "Schedules from which a forecast draws its sample, about.";

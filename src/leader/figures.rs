@@ -101,6 +101,8 @@ crate::metrics! {
         ClockBehind: Gauge "leader_clock_behind_seconds" Seconds []
             "How far the leader's wall clock is behind the time of the log."
             => "Above 1 s: its clock was set back by a few seconds. Time goes at half speed until it has caught up.";
+        ClockOffset: Gauge "leader_clock_offset_seconds" Seconds []
+            "By how much the clock was set in all, forward or back: the distance between the time of the log and the time of day.";
         ClockReplanning: Gauge "leader_clock_replanning" Count []
             "1 while schedules and due times are planned anew after the clock was set, else 0.";
         ClockUnconfirmed: Gauge "leader_clock_unconfirmed" Count []

@@ -398,6 +398,13 @@ impl Leader {
         let board = &self.shared.board;
         let behind = usize::try_from(clock.ahead_ms.saturating_neg()).unwrap_or(0);
         board.set(LeaderMetric::ClockBehind, behind);
+        let offset = self
+            .corrections()
+            .map_or(0, |set| set.offset().unsigned_abs());
+        board.set(
+            LeaderMetric::ClockOffset,
+            punctual_base::width::to_usize(offset),
+        );
         let retiming = self.shared.replica.resident().cluster.retiming;
         board.set(LeaderMetric::ClockReplanning, usize::from(retiming));
         board.set(LeaderMetric::ClockUnconfirmed, usize::from(!clock.accepted));

@@ -21,7 +21,8 @@ use crate::Api;
 use crate::call::Call;
 use crate::idempotency::Keyed;
 use crate::problem::{Code, Error};
-use punctual_leader::Answer;
+use punctual_leader::{Answer, levels};
+use punctual_model::command::codec::Frame;
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::{Command, Envelope, Idempotency};
 use punctual_state::reader::Reader;
@@ -151,6 +152,11 @@ impl Api {
         let answers = match &call.rehearsal {
             None => self.leader.submit(commands).await?,
             Some(copy) => {
+                let needs = commands
+                    .iter()
+                    .flat_map(Frame::encode)
+                    .map(|frame| frame.level());
+                levels::check(needs.max().unwrap_or(0), copy.read().cluster.level())?;
                 let (copy, now) = (Arc::clone(copy), self.leader.now());
                 let applied = self.long_read(move |_| Ok(copy.apply(commands, now)?));
                 let BatchAnswer {

@@ -14,18 +14,7 @@ use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_model::execution::Labels;
 use punctual_state::gates::{Gate, Subject};
-use punctual_wire as wire;
-
-/// Tenants whose work an answer looks at.
-const TENANTS_MAX: usize = 20;
-/// Rows of their ready lines that it looks at, in all.
-const ROWS_MAX: usize = 1_000;
-/// Concurrency keys of a tenant at which it looks for parked work.
-const KEYS_MAX: usize = 10;
-/// Rows that it looks at there, in all.
-const PARKED_MAX: usize = 400;
-/// Groups of like work that it shows.
-const GROUPS_SHOWN: usize = 50;
+use punctual_wire::{self as wire, limits};
 
 /// Why work of a queue runs or does not.
 pub(crate) fn explain_queue(
@@ -107,9 +96,9 @@ impl Lines<'_> {
             let name = tenant_name(reader, Some(*tenant));
             counts.ready + counts.parked > 0 && self.sight.rights.reaches_tenant(&name)
         });
-        let lines: Vec<_> = reached.take(TENANTS_MAX).collect();
-        let share = ROWS_MAX / lines.len().max(1);
-        let parked_share = PARKED_MAX / lines.len().max(1);
+        let lines: Vec<_> = reached.take(limits::EXPLAIN_TENANTS.longest()).collect();
+        let share = limits::EXPLAIN_READY.longest() / lines.len().max(1);
+        let parked_share = limits::EXPLAIN_PARKED.longest() / lines.len().max(1);
         let mut groups: BTreeMap<Need, Group> = BTreeMap::new();
         let mut unseen = Vec::new();
         for (tenant, counts) in lines {
@@ -124,7 +113,7 @@ impl Lines<'_> {
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
         groups.sort_by_key(|(_, group)| (std::cmp::Reverse(group.count), group.since));
-        groups.truncate(GROUPS_SHOWN);
+        groups.truncate(limits::EXPLAIN_GROUPS.longest());
         let shown = groups
             .into_iter()
             .map(|(need, group)| self.shown(need, group));
@@ -164,7 +153,10 @@ impl Lines<'_> {
         let keys = reader.keys.range((tenant, String::new())..);
         let keys = keys.take_while(|((owner, _), _)| *owner == tenant);
         let keys = keys.filter(|(_, state)| state.parked > 0);
-        let keys: Vec<&String> = keys.map(|((_, key), _)| key).take(KEYS_MAX).collect();
+        let keys: Vec<&String> = keys
+            .map(|((_, key), _)| key)
+            .take(limits::EXPLAIN_KEYS.longest())
+            .collect();
         let share = most / keys.len().max(1);
         let mut found = Vec::new();
         for key in keys {

@@ -30,8 +30,6 @@ use punctual_state::resident::Resident;
 
 /// Pieces that are read ahead of the connection.
 const AHEAD: usize = 2;
-/// Backups that a node sends at a time.
-pub(crate) const SENT_MAX: usize = 2;
 /// How fast one is read at least, on average after its first minute.
 const BYTES_A_SECOND: u64 = 1 << 20;
 const LEAST_TIME: Duration = Duration::from_secs(60);

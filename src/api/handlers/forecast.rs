@@ -25,8 +25,6 @@ use punctual_state::reader::lists::Listing;
 use punctual_wire::{self as wire, limits};
 
 const MINUTE: Millis = Millis::minutes(1);
-/// No further schedule is read after this.
-const PATIENCE: Millis = Millis::secs(2);
 /// So many are read however long it takes: fewer would say little.
 const SAMPLE_MIN: u64 = 500;
 
@@ -70,7 +68,7 @@ fn forecast(api: &Api, call: &Call) -> Result<wire::Forecast, Error> {
     let schedules = tenants.iter().map(|(_, count)| count).sum();
     let names = sample(api, &tenants, schedules)?;
     let clock = api.runtime.clock();
-    let deadline = clock.monotonic().0 + PATIENCE.0;
+    let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
     let (mut examined, mut busiest) = (0, Vec::new());
     for (_, tenant, id) in &names {
         if examined >= SAMPLE_MIN && clock.monotonic().0 > deadline {

@@ -20,8 +20,6 @@ use punctual_wire::{self as wire, limits};
 pub(super) const CURSOR: &str = "In a dry run: `moves.next_cursor` of the one before.";
 /// Schedules between two looks at the clock.
 const PAGE: usize = 100;
-/// No further page is begun after this.
-const PATIENCE: Millis = Millis::secs(2);
 
 /// Where a dry run begins. Whoever pages through one must not write by forgetting `dry_run`.
 pub(super) fn query(call: &Call) -> Result<ListQuery, Error> {
@@ -58,7 +56,7 @@ pub(super) async fn of_dry_run(
             wire::Moves::default(),
             limits::MOVES_EXAMINED.longest() / PAGE,
         );
-        let deadline = clock.monotonic().0 + PATIENCE.0;
+        let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
         let tenants = copy.tenants.range(first..);
         for (no, tenant) in tenants.filter(|(_, row)| only.as_ref().is_none_or(|id| *id == row.id))
         {

@@ -17,11 +17,9 @@ use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PauseScope, PutQueue};
 use punctual_model::command::outcome::Refusal;
 use punctual_state::reader::lists::{Listing, Size};
-use punctual_wire as wire;
+use punctual_wire::{self as wire, limits};
 
 const ITEM: &str = "/v1/queues/{queue}";
-/// Tenants shown in statistics.
-const TENANTS_SHOWN: usize = 1_000;
 
 #[must_use]
 pub fn routes() -> Vec<Route> {
@@ -232,18 +230,21 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let no = queue_no(&reader, &queue)?;
         let oldest = reader.oldest_ready(no)?;
         let tenants = reader.lines_of(no).filter(|(_, c)| c.open() > 0);
-        let tenants = tenants.take(TENANTS_SHOWN).filter_map(|(tenant, counts)| {
-            let row = reader.tenants.get(&tenant)?;
-            let row = Some(row).filter(|row| rights.reaches_tenant(row.id.as_str()))?;
-            let own = reader.queues.get(&no)?.spec.weights.get(&row.id).copied();
-            let mut backlog = wire::Backlog::default();
-            add_counts(&mut backlog, counts);
-            Some(wire::TenantStats {
-                tenant: row.id.to_string(),
-                weight: own.unwrap_or(row.spec.weight),
-                backlog,
-            })
-        });
+        let tenants =
+            tenants
+                .take(limits::STATS_TENANTS.longest())
+                .filter_map(|(tenant, counts)| {
+                    let row = reader.tenants.get(&tenant)?;
+                    let row = Some(row).filter(|row| rights.reaches_tenant(row.id.as_str()))?;
+                    let own = reader.queues.get(&no)?.spec.weights.get(&row.id).copied();
+                    let mut backlog = wire::Backlog::default();
+                    add_counts(&mut backlog, counts);
+                    Some(wire::TenantStats {
+                        tenant: row.id.to_string(),
+                        weight: own.unwrap_or(row.spec.weight),
+                        backlog,
+                    })
+                });
         Ok(wire::QueueStats {
             queue: queue.to_string(),
             backlog: backlog(&reader, no),

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::handlers::backup::SENT_MAX;
 use crate::reply::Reply;
 use crate::testing::{Answered, Node};
 use punctual_state::backup::archive::{Part, Unpacking};
 use punctual_state::backup::manifest::{Manifest, NAME};
+use punctual_wire::limits::BACKUPS_AT_ONCE;
 
 const CALL: &str = "/v1/cluster/backup";
 
@@ -63,7 +63,7 @@ async fn freed(node: &Node) -> Answered {
 async fn only_some_are_sent_at_a_time_and_a_caller_that_is_gone_makes_room() {
     let node = Node::leading();
     let mut held = Vec::new();
-    for _ in 0..SENT_MAX {
+    for _ in 0..BACKUPS_AT_ONCE.longest() {
         held.push(node.ask("GET", CALL, "").await.must(200));
     }
     let full = node.ask("GET", CALL, "").await.must(429);

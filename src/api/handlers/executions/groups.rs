@@ -10,10 +10,7 @@ use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_model::history::DeadGroup;
 use punctual_state::reader::lists::Listing;
-use punctual_wire as wire;
-
-/// Groups of one answer.
-const GROUPS_SHOWN: usize = 1_000;
+use punctual_wire::{self as wire, limits};
 
 pub(super) fn route() -> Route {
     Route::new(
@@ -60,7 +57,7 @@ async fn groups(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let (mut groups, is_whole) = Listing::of(&api.replica).dead_groups(no)?;
         let resident = api.replica.resident();
         groups.retain(|(_, row)| rights.reaches_work_in(&resident, row.queue));
-        let complete = is_whole && groups.len() <= GROUPS_SHOWN;
+        let complete = is_whole && groups.len() <= limits::DEAD_LETTER_GROUPS.longest();
         let one = |(group, row): (u64, DeadGroup)| {
             let queue = resident.queue_name(row.queue).map(ToString::to_string);
             wire::DeadLetterGroup {
@@ -68,7 +65,11 @@ async fn groups(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 ..shown(group, row, rights.sees_payloads())
             }
         };
-        let items = groups.into_iter().take(GROUPS_SHOWN).map(one).collect();
+        let items = groups
+            .into_iter()
+            .take(limits::DEAD_LETTER_GROUPS.longest())
+            .map(one)
+            .collect();
         Ok(wire::DeadLetterGroups { items, complete })
     });
     Reply::json(200, &found.await?)

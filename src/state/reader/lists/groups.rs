@@ -7,11 +7,9 @@ use super::Listing;
 use crate::dead_groups::{OTHERS, join};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
+use punctual_base::limits;
 use punctual_model::history::DeadGroup;
 use punctual_store::{Direction, Family, KeyRange, keys, value};
-
-/// Rows that one answer adds up: a bucket holds some, unless every error is different.
-const ROWS_MAX: usize = 20_000;
 
 impl Listing {
     /// The groups of a tenant's dead letters, largest first, and whether that is all of them.
@@ -29,7 +27,7 @@ impl Listing {
                 &range,
                 Direction::Forward,
                 &mut |key, bytes| {
-                    if rows.len() >= ROWS_MAX {
+                    if rows.len() >= limits::DEAD_LETTER_GROUP_ROWS.longest() {
                         is_whole = false;
                         return ControlFlow::Break(());
                     }
