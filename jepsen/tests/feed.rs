@@ -141,9 +141,16 @@ async fn every_list_answers_in_bounded_time_with_a_million_rows() {
     let api = cluster.api().expect("a client");
     enable(&api).await;
     // Each leaves an audit record.
-    put_schedules(&api, "s", rows, |_| json!({"every": "1000h"}))
-        .await
-        .expect("schedules");
+    let (calendar, empty) = ("/v1/tenants/default/calendars/bank", json!({}));
+    assert!(api.put(calendar, &empty).await.expect("an answer").ok());
+    put_schedules(
+        &api,
+        "s",
+        rows,
+        |_| json!({"cron": "0 0 29 2 *", "calendars": ["bank"]}),
+    )
+    .await
+    .expect("schedules");
     submit_batches(&api, "q", rows, |_| None)
         .await
         .expect("executions");
@@ -173,6 +180,8 @@ async fn every_list_answers_in_bounded_time_with_a_million_rows() {
         };
         let path = path
             .replace("{tenant}", "default")
+            .replace("{calendar}", "bank")
+            .replace("{queue}", "q")
             .replace("{schedule}", schedule.as_str().expect("a name"));
         if !has("page_size") || path.contains('{') {
             continue;

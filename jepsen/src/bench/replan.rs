@@ -22,7 +22,8 @@ const LEAD: Duration = Duration::from_secs(5);
 /// Times the dry run and the replanning of both changes, and a forecast.
 ///
 /// # Errors
-/// The first failed call; a schedule that was not listed or did not move; replanning that takes over a minute.
+/// The first failed call; a schedule that was not listed or did not move; replanning that takes over a minute, or doubles the lateness
+/// of other work.
 pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
     let api = cluster.api()?.with_patience(wait::WIDE);
     let now = wall_ms();
@@ -35,9 +36,13 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
     api.put(CALENDAR, &json!({})).await?.success()?;
     let rule = json!({"cron": "0 12 * * *", "time_zone": "Asia/Tokyo", "calendars": ["bank"], "start_at": format!("{holiday}T00:00:00Z")});
     put_schedules(&api, "moved", count, move |_| rule.clone()).await?;
-    let seconds = (count / 10_000).max(2);
+    // As long as the replanning may take.
+    let seconds = (count * 60 / 100_000).max(2);
     let mut figures =
         json!({"lateness_quiet_ms": steady(cluster, 200, seconds).await?.1["lateness_ms"]});
+    let p99 = |lateness: &Value| lateness["p99"].as_u64().unwrap_or(u64::MAX);
+    // Below that, the timer's tick and one slow sync decide.
+    let quiet = p99(&figures["lateness_quiet_ms"]).max(20);
     for (name, path, body, hour) in [
         (
             "holiday",
@@ -64,6 +69,12 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
         {
             return Err(format!(
                 "{name}: {listed} of {count} were listed, and next comes {first}"
+            ));
+        }
+        let beside_p99 = p99(&beside.1["lateness_ms"]);
+        if beside_p99 > quiet.saturating_mul(2) {
+            return Err(format!(
+                "{name}: lateness p99 was {beside_p99} ms; {figures}"
             ));
         }
         figures[name] = json!({"dry_run_ms": dry_run_ms, "replan_ms": replan_ms, "lateness_beside_ms": beside.1["lateness_ms"]});
