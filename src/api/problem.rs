@@ -147,7 +147,6 @@ pub struct Error {
     pub code: Code,
     /// With this request.
     pub detail: String,
-    /// Where.
     pub errors: Vec<FieldError>,
     /// When to try again.
     pub retry_after: Option<Millis>,
@@ -165,7 +164,6 @@ pub struct Error {
 #[derive(Clone, Debug)]
 pub struct LimitMet {
     pub name: String,
-    /// Its value.
     pub limit: u64,
     /// What is in use, or what was sent.
     pub current: u64,

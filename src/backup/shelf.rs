@@ -13,7 +13,6 @@ use punctual_state::backup::manifest::{Manifest, NAME};
 /// A folder that is a backup, or was to become one.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Where.
     pub path: PathBuf,
     /// What it is; else why it is not a backup.
     pub manifest: Result<Manifest, String>,

@@ -23,7 +23,6 @@ pub const COUNT_MAX: usize = 1_000;
 /// Clock changes of one preview at most.
 const CHANGES_MAX: usize = 20;
 
-/// The answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
     /// In order.

@@ -59,7 +59,6 @@ pub struct Lost {
     pub local: String,
     /// Last lost time; equal to `local` when there is one.
     pub local_last: String,
-    /// How many.
     pub count: u64,
     pub zone: String,
 }
@@ -71,7 +70,6 @@ pub struct Excluded {
     pub from: Timestamp,
     /// Last nominal time.
     pub to: Timestamp,
-    /// How many.
     pub count: u64,
     /// There are more than `count`.
     pub at_least: bool,

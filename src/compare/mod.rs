@@ -39,7 +39,6 @@ pub struct Question<'a> {
     pub shown: usize,
 }
 
-/// The answer.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Comparison {
     /// Up to where was compared.

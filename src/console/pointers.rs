@@ -46,7 +46,7 @@ impl Node {
     }
 }
 
-/// What stands at a pointer; nothing at what is none.
+/// What stands at a pointer; nothing at an invalid one.
 pub(crate) fn at(json: &Json, pointer: &str) -> Option<Json> {
     let mut names = pointer.strip_prefix('/')?.split('/');
     names.try_fold(json.clone(), |found, name| {

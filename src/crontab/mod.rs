@@ -96,11 +96,9 @@ pub type Check<'a> = dyn Fn(&str, &str) -> Result<(), String> + 'a;
 pub struct Plan {
     /// Whether the word after the time fields was read as a user; `None`: that cannot be told, and the jobs are refused.
     pub user_column: Option<bool>,
-    /// Why.
     pub user_column_reason: &'static str,
     /// The cron whose rules were followed.
     pub flavour: Flavour,
-    /// Why.
     pub flavour_reason: &'static str,
     /// How many lines the file has.
     pub lines: usize,

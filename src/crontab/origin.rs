@@ -17,7 +17,6 @@ const SLUG_MAX: usize = 40;
 /// A schedule that an earlier import of the origin left.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
-    /// Its name.
     pub schedule_id: String,
     pub queue: String,
     /// Its expression.

@@ -47,7 +47,6 @@ pub type Owner = (TenantNo, ScheduleId);
 /// A schedule to look at.
 #[derive(Clone, Debug)]
 pub struct Task {
-    /// Which.
     pub owner: Owner,
     /// What became due of it; `None`: somebody wants it settled.
     pub entry: Option<Arc<DueEntry>>,
@@ -56,7 +55,6 @@ pub struct Task {
 /// What came of looking at a schedule.
 #[derive(Debug)]
 pub struct Plotted {
-    /// Which.
     pub task: Task,
     /// The command to propose; `None`: nothing is due of it.
     pub parcel: Option<Parcel>,

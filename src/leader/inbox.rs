@@ -63,7 +63,6 @@ pub enum Message {
     HangUp(u64),
     /// A claim was answered, but nobody took the answer.
     Undelivered {
-        /// Whose.
         worker: WorkerId,
         /// What was granted.
         leases: Vec<LeaseName>,
@@ -78,14 +77,12 @@ pub enum Message {
     /// Decides what is due of a schedule.
     Settle {
         tenant: TenantNo,
-        /// Its name.
         schedule: ScheduleId,
         /// Where the end is told.
         reply: Reply<()>,
     },
     /// Tells when everything due at `until` is decided.
     CatchUp {
-        /// When.
         until: Timestamp,
         /// Where it is told, with the next time at which a gate opens.
         reply: Reply<Option<Timestamp>>,
@@ -94,7 +91,6 @@ pub enum Message {
     Drain(WorkerId),
     /// A worker signs off.
     SignOff {
-        /// Who.
         worker: WorkerId,
         /// Where the count goes.
         reply: Reply<u32>,

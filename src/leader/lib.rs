@@ -106,7 +106,6 @@ pub struct Answer {
 /// A worker's wish for work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Who.
     pub worker: WorkerId,
     /// Id of the claim: a repeat within five minutes gets the same live leases.
     pub request_id: Option<String>,

@@ -64,7 +64,6 @@ pub enum HeldBy {
 /// An item as it comes from the store or from apply.
 #[derive(Clone, Debug)]
 pub struct Offer {
-    /// Its place.
     pub order: Order,
     /// What is known of it.
     pub value: LineValue,

@@ -79,7 +79,6 @@ impl Value {
 /// One series of a metric, now.
 #[derive(Clone, Debug)]
 pub struct Figure {
-    /// Its row.
     pub metric: &'static Metric,
     /// Values of the row's labels, in its order.
     pub labels: Vec<String>,

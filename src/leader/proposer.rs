@@ -54,9 +54,7 @@ impl Parcel {
 /// A command in a lane, with who waits for its outcome.
 #[derive(Debug)]
 pub struct Queued<O> {
-    /// The command.
     pub parcel: Parcel,
-    /// Who.
     pub origin: O,
     /// It must be in the entry of the command before it.
     pub glued: bool,

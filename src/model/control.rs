@@ -274,7 +274,6 @@ pub struct PolicyFinding {
     pub detail: String,
 }
 
-/// The singleton.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControlState {
     /// Counts changes of `policies`.

@@ -75,7 +75,6 @@ pub struct CancelRequest {
     pub at: Timestamp,
     /// Who asked.
     pub by: String,
-    /// Why.
     pub reason: Option<String>,
 }
 
@@ -94,7 +93,6 @@ pub enum StoredPayload {
 /// An open execution (or the last image of a final one).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {
-    /// Owner.
     pub tenant: TenantNo,
     /// Name, unique in the tenant.
     pub id: ExecutionId,
@@ -104,7 +102,6 @@ pub struct Execution {
     pub occurrence: Option<OccurrenceRef>,
     /// Why it exists.
     pub cause: Cause,
-    /// Its line.
     pub queue: QueueNo,
     /// What to run.
     pub template: JobTemplate,
@@ -212,7 +209,6 @@ impl Execution {
 pub struct FinalExecution {
     /// Its last image; `state` is final and the payload is inline, whatever its size.
     pub execution: Execution,
-    /// Why.
     pub reason: FinalReason,
     /// Log time of the end.
     pub finished_at: Timestamp,
@@ -223,7 +219,7 @@ pub struct FinalExecution {
     pub truncated: bool,
     /// The latest execution that runs this dead letter again.
     pub replayed_as: Option<ExecutionId>,
-    /// Among which dead letters it is counted ([`crate::history::DeadGroup`]); `None`: it is none, or older than groups.
+    /// Among which dead letters it is counted ([`crate::history::DeadGroup`]); `None`: it is no dead letter, or older than groups.
     pub error_group: Option<u64>,
 }
 

@@ -23,7 +23,6 @@ pub enum LedgerRow {
         cause: Cause,
         /// How it ended.
         state: ExecutionState,
-        /// Why.
         reason: FinalReason,
         /// Log time.
         finished_at: Timestamp,
@@ -66,7 +65,6 @@ impl Actor {
 pub struct AuditRecord {
     /// Log time.
     pub at: Timestamp,
-    /// Who.
     pub actor: Actor,
     /// Why, in their words.
     pub reason: Option<String>,

@@ -79,7 +79,6 @@ pub struct ScheduleChanges {
 pub struct OperationSpec {
     /// What is done.
     pub action: OperationAction,
-    /// To what.
     pub selection: Selection,
     /// Things dealt with in a second, at most.
     pub rate: u32,

@@ -63,7 +63,6 @@ pub struct ScheduleSpec {
     pub description: String,
     /// What to run.
     pub template: JobTemplate,
-    /// When.
     pub rule: RuleSpec,
     /// Late occurrences.
     pub misfire: MisfirePolicy,
@@ -100,7 +99,6 @@ impl ScheduleSpec {
 /// The definition row of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// Owner.
     pub tenant: TenantNo,
     /// Name, unique in the tenant.
     pub id: ScheduleId,
@@ -342,11 +340,9 @@ pub struct SkipRecord {
     pub from: Timestamp,
     /// Last nominal time of the run.
     pub to: Timestamp,
-    /// How many.
     pub count: u64,
     /// `count` is a lower bound (counting stopped at a million steps).
     pub at_least: bool,
-    /// Why.
     pub reason: SkipReason,
     /// The open execution in the way, for `overlap`.
     pub blocker: Option<ExecutionId>,

@@ -24,7 +24,6 @@ pub enum DataDirError {
     /// It cannot be made or opened.
     #[error("data directory {path}: {source}; check that it exists and belongs to this user")]
     Unusable {
-        /// Which.
         path: PathBuf,
         /// The system's word.
         source: std::io::Error,
@@ -34,7 +33,6 @@ pub enum DataDirError {
         "data directory {path} is in use by another process (pid {holder}); stop it first, or use another --data-dir"
     )]
     InUse {
-        /// Which.
         path: PathBuf,
         /// Who, as far as its lock file says.
         holder: String,

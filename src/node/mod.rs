@@ -52,7 +52,6 @@ pub enum NodeError {
         "cannot listen on {address}: {source}; is another process there? (listen, peer_listen)"
     )]
     Listen {
-        /// Which.
         address: std::net::SocketAddr,
         /// The system's word.
         source: std::io::Error,

@@ -31,7 +31,6 @@ const DEADLINE: Duration = Duration::from_millis(500);
 /// What another node's wall clock showed, and what it reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerClock {
-    /// Whose.
     pub node: u64,
     /// What it showed.
     pub wall: Timestamp,

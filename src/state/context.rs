@@ -35,9 +35,7 @@ use punctual_store::{Family, WriteBatch, keys};
 /// Who wants the present command.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
-    /// Who.
     pub actor: Actor,
-    /// Why.
     pub reason: Option<String>,
     /// For which request.
     pub request_id: Option<String>,
@@ -47,7 +45,6 @@ pub struct Caller {
 
 /// See the module.
 pub struct Context<'a> {
-    /// The memory.
     pub state: &'a mut Resident,
     /// The overlay.
     pub txn: Txn<'a>,

@@ -38,7 +38,6 @@ use punctual_store::{Family, keys};
 /// What a new execution is made of.
 #[derive(Debug)]
 pub(super) struct NewExecution {
-    /// Owner.
     pub(super) tenant: TenantNo,
     /// Its line; it exists.
     pub(super) queue: QueueNo,

@@ -35,7 +35,6 @@ use punctual_store::{Family, keys};
 pub(super) struct Final {
     /// Its final state.
     pub(super) state: ExecutionState,
-    /// Why.
     pub(super) reason: FinalReason,
     /// JSON text that the worker returned; empty: none.
     pub(super) result: Vec<u8>,
@@ -64,7 +63,6 @@ struct Place {
 
 /// An execution that has become history; its schedule and those that wait for it do not know yet.
 pub(super) struct Ended {
-    /// Its row.
     pub(super) done: FinalExecution,
     place: Place,
     was_offered: bool,

@@ -22,11 +22,8 @@ use punctual_model::throttle::Throttle;
 /// What wants to pass. Parts that are not named are not judged: a queue alone is held by the gates of the queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Subject<'a> {
-    /// Owner.
     pub tenant: Option<TenantNo>,
-    /// Its line.
     pub queue: Option<QueueNo>,
-    /// Its handler.
     pub kind: Option<&'a Kind>,
     /// Its concurrency key.
     pub key: Option<&'a str>,

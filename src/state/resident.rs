@@ -54,7 +54,6 @@ pub struct Resident {
     pub applied: AppliedRow,
     /// Membership with the position of its entry, as raft's own bytes.
     pub membership: Option<(Position, Bytes)>,
-    /// The singleton.
     pub cluster: ClusterState,
     pub feed: FeedState,
     /// Shared, so that planning need not hold the memory.

@@ -49,7 +49,6 @@ pub(crate) const LEASE: Millis = Millis::secs(10);
 /// One state machine with its store. Term 1 is in office from the start.
 pub(crate) struct World {
     pub(crate) store: MemStore,
-    /// The memory.
     pub(crate) state: Resident,
     /// Stamp of the next entry; tests move it.
     pub(crate) now: Timestamp,

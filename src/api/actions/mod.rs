@@ -34,7 +34,6 @@ pub const ROUNDS: usize = 4;
 /// Why, and under which key; the same for every command of a request.
 #[derive(Clone, Debug)]
 pub struct Purpose {
-    /// Why.
     pub reason: Option<String>,
     /// Makes a repeat answer the first outcome.
     pub key: Option<Idempotency>,

@@ -33,7 +33,6 @@ const DROPPED_COUNT_MAX: u64 = 1_000_000;
 /// What a caller wants a schedule to be.
 #[derive(Clone)]
 pub struct Put {
-    /// Owner.
     pub tenant: TenantId,
     /// Name.
     pub id: ScheduleId,

@@ -16,7 +16,6 @@ const NAMED_MAX: usize = 5;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wanted<'a> {
     pub(super) tenant: TenantNo,
-    /// Its handler.
     pub(super) kind: &'a Kind,
     /// Labels that it requires.
     pub(super) requires: &'a Labels,

@@ -205,7 +205,6 @@ impl PauseScope {
 /// Sets (`Some`) or lifts (`None`) a pause. A repeat of the present state changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetPause {
-    /// What.
     pub scope: PauseScope,
     /// The pause (`since` is set by apply), or `None` to resume.
     pub pause: Option<PauseInfo>,

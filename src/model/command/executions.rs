@@ -69,7 +69,6 @@ pub struct SubmitExecution {
 /// Cancels an execution.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CancelExecution {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ExecutionId,
     /// For a leased one.
@@ -81,7 +80,6 @@ pub struct CancelExecution {
 /// Deletes a final execution's history row (its ledger row stays).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteExecution {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ExecutionId,
     /// Only if it is a dead letter.
@@ -92,7 +90,6 @@ pub struct DeleteExecution {
 /// answers `existing` with that replay, unless `force`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplayExecution {
-    /// Owner.
     pub tenant: TenantId,
     /// The dead letter.
     pub id: ExecutionId,
@@ -105,7 +102,6 @@ pub struct ReplayExecution {
 /// Changes when an open execution that is not leased may run: its due time, or after a first lease its next attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RescheduleExecution {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ExecutionId,
     /// When; `None`: at once, and one that may run already, or does, stays as it is.

@@ -66,7 +66,6 @@ pub struct ReportLeases {
 /// One item of a report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportItem {
-    /// Which lease.
     pub lease: LeaseRef,
     /// What happened.
     pub action: ReportAction,
@@ -108,7 +107,6 @@ pub enum ReportAction {
     Release {
         /// Before it may be leased again.
         delay: Millis,
-        /// Why.
         reason: Option<String>,
         /// Uniform draw, for the release that counts as a failure.
         draw: u32,
@@ -127,7 +125,6 @@ pub struct ExpireLeases {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireItem {
     pub tenant: TenantNo,
-    /// Which lease.
     pub lease: LeaseRef,
     /// Uniform draw for the backoff's jitter.
     pub draw: u32,
@@ -147,7 +144,6 @@ pub enum RevokeCause {
 /// Ends leases.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeLeases {
-    /// Why.
     pub cause: RevokeCause,
     /// Which; at most [`ITEMS_MAX`].
     pub items: Vec<ExpireItem>,

@@ -47,7 +47,6 @@ pub struct Idempotency {
 /// One command with who, why and for which request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// Who.
     pub actor: Actor,
     /// Why, in their words; at most 1 KiB.
     pub reason: Option<String>,
@@ -57,7 +56,6 @@ pub struct Envelope {
     pub received_at: Option<Timestamp>,
     /// Makes a repeat answer the first outcome.
     pub idempotency: Option<Idempotency>,
-    /// What.
     pub command: Command,
 }
 

@@ -51,7 +51,6 @@ pub enum Steer {
 /// Changes whether an operation goes on. A repeat changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SteerOperation {
-    /// Which.
     pub operation: OperationId,
     /// Where to.
     pub to: Steer,
@@ -61,7 +60,6 @@ pub struct SteerOperation {
 /// `Superseded`. A refusal that passes by itself (a quota, an overlap) ends the step in front of its item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepOperation {
-    /// Which.
     pub operation: OperationId,
     /// How many steps the leader read.
     pub seen: u64,
@@ -95,7 +93,6 @@ pub enum OperationItem {
 /// Gives a schedule the changes of the operation whose item it is; they are not repeated in each.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateSchedule {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ScheduleId,
     /// What must hold.
@@ -106,7 +103,6 @@ pub struct UpdateSchedule {
 /// it is refused with `Overlap`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackfillOccurrence {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ScheduleId,
     /// Which schedule of that name.

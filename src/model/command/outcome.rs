@@ -77,10 +77,7 @@ pub enum Outcome {
     /// Reports, by item.
     Reported(Vec<ReportResult>),
     /// Items of a `ProcessDue`, `Expire` or `Revoke` that were carried out.
-    Processed {
-        /// How many.
-        done: u32,
-    },
+    Processed { done: u32 },
     /// Refused; nothing changed.
     Refused(Refusal),
     /// The stored outcome of an earlier command with the same idempotency key.
@@ -117,7 +114,6 @@ pub enum GrantResult {
     /// Not granted.
     Refused {
         tenant: TenantNo,
-        /// Which.
         execution: ExecutionId,
         why: GrantRefusal,
     },
@@ -145,10 +141,7 @@ pub enum GrantRefusal {
     /// The tenant's lease limit is reached.
     TenantFull,
     /// A rate limit admits the next one at this log time.
-    RateLimited {
-        /// When.
-        until: Timestamp,
-    },
+    RateLimited { until: Timestamp },
     /// The tenant may not use the queue.
     NotAllowed,
     /// This entry granted an execution of the same id in another tenant: one of the next will do.
@@ -219,15 +212,11 @@ pub enum Refusal {
     /// The idempotency key was used with another request.
     IdempotencyConflict,
     /// An execution of the schedule is open.
-    Overlap {
-        /// This one.
-        blocker: ExecutionId,
-    },
+    Overlap { blocker: ExecutionId },
     /// A quota is used up.
     QuotaExceeded {
         /// Its name in the API.
         quota: Quota,
-        /// Its value.
         limit: u64,
         /// What is in use.
         current: u64,
@@ -262,15 +251,9 @@ pub enum Refusal {
     /// The operation has ended.
     OperationEnded,
     /// An execution to run after is not known.
-    DependencyNotFound {
-        /// This one.
-        execution: ExecutionId,
-    },
+    DependencyNotFound { execution: ExecutionId },
     /// An execution to run after has not ended as it must.
-    DependencyUnmet {
-        /// This one.
-        blocker: ExecutionId,
-    },
+    DependencyUnmet { blocker: ExecutionId },
     /// The tenant is being deleted.
     TenantDeleting {
         /// By this operation.
@@ -420,7 +403,6 @@ pub enum Effect {
         queue: QueueNo,
         execution: ExecutionId,
         state: ExecutionState,
-        /// Why.
         reason: FinalReason,
         /// The schedule whose execution it was: what comes next of an `after_end` rule, or at an overlap, may change.
         schedule: Option<ScheduleId>,
@@ -429,9 +411,7 @@ pub enum Effect {
     NoteSkipped {
         /// The queue of their schedule.
         queue: QueueNo,
-        /// Why.
         reason: SkipReason,
-        /// How many.
         count: u64,
     },
     /// A pause, limit, weight or queue changed: admission must look again at everything.

@@ -88,7 +88,6 @@ pub struct PutSchedule {
 /// Deletes a schedule. One created by the same entry answers `Superseded`: its successor would have its incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSchedule {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ScheduleId,
     /// What must hold.
@@ -98,7 +97,6 @@ pub struct DeleteSchedule {
 /// Pauses a schedule; a paused one keeps its `since`, name and reason, and another `until` takes effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseSchedule {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ScheduleId,
     /// What must hold.
@@ -111,7 +109,6 @@ pub struct PauseSchedule {
 /// `until` has passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResumeSchedule {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ScheduleId,
     /// What must hold.
@@ -127,7 +124,6 @@ pub struct ResumeSchedule {
 /// Brings a schedule to the cluster's offset; the only command that may move a cursor back. `Superseded` if it is there already.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetimeSchedule {
-    /// Owner.
     pub tenant: TenantNo,
     pub id: ScheduleId,
     /// What the leader read.
@@ -143,7 +139,6 @@ pub struct RetimeSchedule {
 /// Creates an execution of a schedule now, beside its rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerSchedule {
-    /// Owner.
     pub tenant: TenantId,
     pub id: ScheduleId,
     /// JSON text instead of the template's payload.
@@ -172,7 +167,6 @@ pub enum Step {
 /// otherwise `Superseded` and nothing moved. A paused or completed schedule answers `Superseded` too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FireOccurrences {
-    /// Owner.
     pub tenant: TenantNo,
     pub id: ScheduleId,
     /// What the leader read.
@@ -188,7 +182,6 @@ pub struct FireOccurrences {
 /// Removes a completed schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveSchedule {
-    /// Owner.
     pub tenant: TenantNo,
     pub id: ScheduleId,
     /// Which schedule of that name.

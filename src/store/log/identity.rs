@@ -33,7 +33,6 @@ pub enum ClaimError {
          cluster, empty the directory and start it again"
     )]
     Taken {
-        /// Which.
         directory: PathBuf,
         /// Whose it is.
         owner: Identity,

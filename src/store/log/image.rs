@@ -13,7 +13,6 @@ use punctual_base::width;
 /// One record and the bytes of the log before it.
 #[derive(Clone, Debug)]
 pub struct Placed {
-    /// The entry.
     pub record: LogRecord,
     /// Bytes of the log before it.
     pub offset: u64,

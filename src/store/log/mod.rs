@@ -75,7 +75,6 @@ impl LogBody {
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogRecord {
-    /// Its place.
     pub position: Position,
     /// Its content.
     pub body: LogBody,

@@ -27,7 +27,6 @@ const KIND_BATCH: u16 = 18;
 /// An entry with what this node's log adds to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The entry.
     pub record: LogRecord,
     /// Bytes of the log before it.
     pub offset: u64,
