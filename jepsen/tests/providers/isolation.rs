@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::faults::start;
-use super::rig::{Rig, SECOND, http, job, jobs, policy, provider, size, until, with};
+use super::rig::{Rig, SECOND, http, job, jobs, policy, provider, size, until, with, within};
 
 fn tenant(name: &str) -> Value {
     json!({"kind": "Tenant", "name": name, "spec": {}})

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::postgres::Postgres;
-use super::rig::{Rig, SECOND, job, policy, provider, size, until, with};
+use super::rig::{Rig, SECOND, job, policy, provider, size, until, with, within};
 
 const YEARLY: &str = "0 0 1 1 *";
 /// Jobs that are as [`named`] describes them, and all jobs.
@@ -107,11 +107,7 @@ async fn changes_by_sql_are_found_by_scans_and_treated_by_their_risk() {
         rig.shows(name, "/drift/kind", kind).await;
         assert_eq!(rig.health(name).await["drift"]["class"], "approval");
     }
-    within(
-        "drift is classed",
-        began.elapsed(),
-        Duration::from_secs(2 * 2),
-    );
+    within("drift is classed", began.elapsed(), 2 * 2 * SECOND);
     for name in ["edited", "disabled", "elsewhere"] {
         rig.shows(name, "/operation/purpose", "repair").await;
         rig.shows(name, "/sync", "in_sync").await;

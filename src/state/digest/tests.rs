@@ -117,3 +117,39 @@ fn a_comparison_names_each_row_that_differs() {
     ahead.plain();
     assert_eq!(compared(&ahead), None, "the log does not have that entry");
 }
+
+#[cfg(feature = "disk")]
+#[test]
+fn the_weekly_one_finds_a_damaged_table_that_nobody_asks_for() {
+    use punctual_rocks::{RocksMemory, RocksStore};
+    let dir = tempfile::tempdir().unwrap();
+    let open = || RocksStore::open(dir.path(), &RocksMemory::default()).unwrap();
+    let row = |n: u64| {
+        let noise = (0..40).flat_map(|i| xxh3_64_with_seed(&[i], n).to_be_bytes());
+        (
+            Family::Body,
+            n.to_be_bytes().to_vec(),
+            Some(noise.collect()),
+        )
+    };
+    let (store, ops) = (open(), (0..1_000).map(row).collect());
+    store.write(WriteBatch { ops }).unwrap();
+    store.flush().unwrap();
+    drop(store);
+    for entry in std::fs::read_dir(dir.path().join("state/1")).unwrap() {
+        let path = entry.unwrap().path();
+        let mut bytes = std::fs::read(&path).unwrap();
+        if let Some(byte) = bytes
+            .get_mut(100_000)
+            .filter(|_| path.extension() == Some("sst".as_ref()))
+        {
+            *byte ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+        }
+    }
+    let store = punctual_store::Watched::new(Arc::new(open()), Arc::new(|_: &Fault| {}));
+    let digests = Digests::default();
+    digests.mark(Timestamp::EPOCH, &used().state, &store);
+    while digests.is_reading() && digests.step(4_096).is_ok() {}
+    assert!(matches!(store.damage(), Some(Fault::Corrupt(_))));
+}
