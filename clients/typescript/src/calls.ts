@@ -1934,6 +1934,8 @@ export interface ProviderInstance {
   scan_error: string | null;
   /** Calls that were allowed, since it was created. */
   sent_total: number;
+  /** Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there. */
+  settings: ProviderSpec;
   /** Its last scan was incomplete, or none was complete for three scan periods. */
   stale: boolean;
   /** Those that it throttled. */
@@ -2111,12 +2113,24 @@ export interface Rate {
 export interface ReconciliationCheckpoint {
   /** Who saw it. */
   adapter_version: string | null;
+  /** How far scans have come: when the provider's last complete one began. */
+  cursor: Instant | null;
   /** Its name there. */
   external_name: string;
+  /** The provider's last error; `null` also if the token does not see payloads. */
+  last_error: string | null;
   /** SHA-256 of what was seen; `null`: no job. */
   observed_hash: string | null;
   /** The version that was last verified; 0: none. */
   observed_version: number;
+  /** Where it is observed. */
+  provider: string;
+  /** The id of its resource. */
+  resource_id: string;
+  /** When that call was allowed. */
+  sent_at: Instant | null;
+  /** Idempotency token of the call whose outcome is not known yet. */
+  token: string | null;
   /** When it was last seen, alone or by a complete scan. */
   updated_at: Instant | null;
 }
@@ -2336,6 +2350,8 @@ export interface ResourceOperation {
   purpose: StepPurpose;
   /** SHA-256 of the call of its step; the first half is the token. */
   request_hash: string;
+  /** The id of its resource. */
+  resource_id: string;
   /** The version that it brings about. */
   resource_version: number;
   /** The provider that a move leaves. */
@@ -2346,6 +2362,8 @@ export interface ResourceOperation {
   step: number;
   /** In order. */
   steps: StepKind[];
+  /** It is a move that `undo` can turn round; everything else goes back by a rollback. */
+  undoable: boolean;
 }
 
 /** One version of a managed resource. */

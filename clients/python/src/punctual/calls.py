@@ -1964,6 +1964,8 @@ class ProviderInstance(TypedDict):
     """Why its last scan was incomplete."""
     sent_total: int
     """Calls that were allowed, since it was created."""
+    settings: ProviderSpec
+    """Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there."""
     stale: bool
     """Its last scan was incomplete, or none was complete for three scan periods."""
     throttled_total: int
@@ -2153,12 +2155,24 @@ class ReconciliationCheckpoint(TypedDict):
 
     adapter_version: str | None
     """Who saw it."""
+    cursor: Instant | None
+    """How far scans have come: when the provider's last complete one began."""
     external_name: str
     """Its name there."""
+    last_error: str | None
+    """The provider's last error; `null` also if the token does not see payloads."""
     observed_hash: str | None
     """SHA-256 of what was seen; `null`: no job."""
     observed_version: int
     """The version that was last verified; 0: none."""
+    provider: str
+    """Where it is observed."""
+    resource_id: str
+    """The id of its resource."""
+    sent_at: Instant | None
+    """When that call was allowed."""
+    token: str | None
+    """Idempotency token of the call whose outcome is not known yet."""
     updated_at: Instant | None
     """When it was last seen, alone or by a complete scan."""
 
@@ -2393,6 +2407,8 @@ class ResourceOperation(TypedDict):
     """Why it exists."""
     request_hash: str
     """SHA-256 of the call of its step; the first half is the token."""
+    resource_id: str
+    """The id of its resource."""
     resource_version: int
     """The version that it brings about."""
     source: str | None
@@ -2403,6 +2419,8 @@ class ResourceOperation(TypedDict):
     """The present one, from 1."""
     steps: list[StepKind]
     """In order."""
+    undoable: bool
+    """It is a move that `undo` can turn round; everything else goes back by a rollback."""
 
 
 class ResourceSpec(TypedDict):
