@@ -141,9 +141,9 @@ pub fn check_retention(
         let first = class.first_kept(now);
         let from = match resume {
             Some((of, key)) if *of == class => key.clone(),
-            Some(_) => continue,
-            None if first > kept => keys::history_bucket(class, kept),
-            None => continue,
+            Some((of, _)) if *of > class => continue,
+            _ if first > kept => keys::history_bucket(class, kept),
+            _ => continue,
         };
         let range = KeyRange::new(from, keys::history_bucket(class, first));
         let (rows, cut) = expired(view.as_ref(), &range, &mut chosen, &mut swept.removed)?;

@@ -10,6 +10,8 @@ use punctual_model::command::leases::{
 };
 use punctual_model::command::outcome::LostReason;
 use punctual_model::queue::QueueSpec;
+use punctual_model::retention::RetentionClass;
+use punctual_store::keys;
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_claim_is_served_as_soon_as_work_arrives() {
@@ -430,4 +432,20 @@ async fn what_retention_removes_is_counted_once() {
     assert_eq!(removed(), 3.0);
     cluster.pass(30 * 60_000).await;
     assert_eq!(removed(), 3.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_that_was_cut_goes_on_to_the_longer_retentions() {
+    let cluster = Cluster::one(18).await;
+    let leader = cluster.leader().await;
+    submit(&leader, "work", START, 1).await;
+    let claim = a_claim(&worker("w"), "work", 1, Millis::secs(5));
+    let claimed = leader.claim(claim).await.expect("an answer");
+    let done = claimed.leases.iter().map(complete).collect();
+    leader.report(worker("w"), done).await.expect("an answer");
+    let shortest = RetentionClass(0);
+    let cut = (shortest, keys::history_bucket(shortest, 0));
+    let later = START.plus(Millis::days(10));
+    let swept = crate::sweeps::check_retention(&cluster.replica(), later, Some(&cut));
+    assert_eq!(swept.expect("readable").removed.values().sum::<u64>(), 1);
 }
