@@ -84,7 +84,16 @@ fn needing(right: Right, mut rows: Vec<Route>) -> Vec<Route> {
     rows
 }
 
-/// The answer to a write: the object as it is now.
+/// For a repeat: the definition that it asks for, and the revision that it was answered with. With those of now, a client
+/// would take somebody else's change for its own, and overwrite it.
+fn first_written<T>(done: &Done, asked: T) -> Option<(T, Revision)> {
+    match done.outcome {
+        Outcome::Written { revision, .. } if done.is_replayed => Some((asked, revision)),
+        _ => None,
+    }
+}
+
+/// The answer to a write.
 fn written_reply<T: Serialize>(done: &Done, shown: &(T, Revision)) -> Result<Reply, Error> {
     let (Outcome::Written { written, .. } | Outcome::Schedule { written, .. }) = done.outcome
     else {

@@ -16,6 +16,7 @@ use punctual_base::ids::{QueueId, Revision};
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PauseScope, PutQueue};
 use punctual_model::command::outcome::Refusal;
+use punctual_model::queue::QueueSpec;
 use punctual_state::reader::lists::{Listing, Size};
 use punctual_wire::{self as wire, limits};
 
@@ -112,12 +113,28 @@ fn definitions() -> Vec<Route> {
 }
 
 fn shown(api: &Api, call: &Call, id: &QueueId) -> Result<(wire::Queue, Revision), Error> {
+    shown_as(api, call, id, None)
+}
+
+fn shown_as(
+    api: &Api,
+    call: &Call,
+    id: &QueueId,
+    first: Option<(QueueSpec, Revision)>,
+) -> Result<(wire::Queue, Revision), Error> {
     let reader = api.state(call);
     let no = queue_no(&reader, id)?;
-    let row = reader.queues.get(&no).ok_or(Refusal::QueueNotFound)?;
+    let mut row = reader
+        .queues
+        .get(&no)
+        .ok_or(Refusal::QueueNotFound)?
+        .clone();
+    if let Some(first) = first {
+        (row.spec, row.revision) = first;
+    }
     let shown = wire::Queue {
         revision: call.told(row.revision),
-        ..queue_out(row, backlog(&reader, no))
+        ..queue_out(&row, backlog(&reader, no))
     };
     Ok((call.rights.shown_queue(shown), row.revision))
 }
@@ -131,14 +148,15 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     issues.finish()?;
     let command = AdminCommand::PutQueue(PutQueue {
         queue: queue.clone(),
-        spec,
+        spec: spec.clone(),
         expect,
     });
     let purpose = api.purpose(&call, None)?;
     let object = format!("queue {queue}");
     let done = api.administer(&call, object, &purpose, command).await;
     let done = done.map_err(|e| precondition(&call, e))?;
-    written_reply(&done, &shown(&api, &call, &queue)?)
+    let first = super::first_written(&done, spec);
+    written_reply(&done, &shown_as(&api, &call, &queue, first)?)
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

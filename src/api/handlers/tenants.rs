@@ -19,6 +19,7 @@ use punctual_model::command::admin::{AdminCommand, PauseScope, PutKey, PutTenant
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::execution::ExecutionState;
 use punctual_model::queue::KeyState;
+use punctual_model::tenant::TenantSpec;
 use punctual_state::reader::lists::{Listing, Size};
 use punctual_state::resident::Resident;
 use punctual_wire as wire;
@@ -147,12 +148,28 @@ fn keys() -> Vec<Route> {
 }
 
 fn shown(api: &Api, call: &Call, id: &TenantId) -> Result<(wire::Tenant, Revision), Error> {
+    shown_as(api, call, id, None)
+}
+
+fn shown_as(
+    api: &Api,
+    call: &Call,
+    id: &TenantId,
+    first: Option<(TenantSpec, Revision)>,
+) -> Result<(wire::Tenant, Revision), Error> {
     let reader = api.state(call);
     let no = tenant_no(&reader, id)?;
-    let row = reader.tenants.get(&no).ok_or(Refusal::TenantNotFound)?;
+    let mut row = reader
+        .tenants
+        .get(&no)
+        .ok_or(Refusal::TenantNotFound)?
+        .clone();
+    if let Some(first) = first {
+        (row.spec, row.revision) = first;
+    }
     let shown = wire::Tenant {
         revision: call.told(row.revision),
-        ..tenant_out(row)
+        ..tenant_out(&row)
     };
     Ok((shown, row.revision))
 }
@@ -168,13 +185,14 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = api.purpose(&call, None)?;
     let command = AdminCommand::PutTenant(PutTenant {
         tenant: tenant.clone(),
-        spec,
+        spec: spec.clone(),
         expect,
     });
     let object = format!("tenant {tenant}");
     let done = api.administer(&call, object, &purpose, command).await;
     let done = done.map_err(|e| precondition(&call, e))?;
-    written_reply(&done, &shown(&api, &call, &tenant)?)
+    let first = super::first_written(&done, spec);
+    written_reply(&done, &shown_as(&api, &call, &tenant, first)?)
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

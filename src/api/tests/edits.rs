@@ -4,6 +4,7 @@ use punctual_base::time::{Millis, Timestamp};
 use serde_json::{Value, json};
 
 use super::whole::Nodes;
+use crate::testing::Node;
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
 
@@ -129,4 +130,17 @@ async fn a_repeated_write_is_answered_as_the_first_time_after_others_changed_it(
     let again = resume().await.must(200);
     assert_eq!(again.header("idempotency-replayed"), "true");
     assert_eq!(again.body["caught_up"], 1);
+}
+
+#[tokio::test]
+async fn a_repeated_put_of_a_queue_or_tenant_has_its_first_answer_after_another_change() {
+    let node = Node::leading();
+    let (key, body) = ([("idempotency-key", "k")], r#"{"max_leased":1}"#);
+    for path in ["/v1/queues/q", "/v1/tenants/t"] {
+        let first = node.ask_with("PUT", path, body, &key).await.must(201);
+        node.ask("PUT", path, r#"{"max_leased":2}"#).await.must(200);
+        let again = node.ask_with("PUT", path, body, &key).await.must(201);
+        assert_eq!(again.header("etag"), first.header("etag"));
+        assert_eq!(again.body, first.body);
+    }
 }
