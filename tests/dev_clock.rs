@@ -172,6 +172,22 @@ fn what_is_due_when_the_clock_stops_has_happened() {
     );
 }
 
+#[test]
+fn a_walk_passes_the_end_of_a_dead_workers_lease_and_its_retry() {
+    let node = Node::prepare();
+    let _server = node.start();
+    let made = node.good("POST", EXECUTIONS, &json!({"kind": "k", "queue": "q"}));
+    let claim = json!({"worker_id": "w", "wait_ms": 5_000, "lease_ms": 1_000});
+    let claimed = node.good("POST", "/v1/queues/q/leases:claim", &claim);
+    assert_eq!(claimed["leases"][0]["attempt"], 1);
+    node.advance(&json!({"by": "1h", "until_idle": true}));
+    let path = format!(
+        "{EXECUTIONS}/{}",
+        made["execution_id"].as_str().expect("an id")
+    );
+    assert_eq!(node.good("GET", &path, &Value::Null)["state"], "ready");
+}
+
 /// The log knows a later time than the state that is on disk.
 #[test]
 fn time_goes_on_where_it_stood_when_the_node_was_killed() {

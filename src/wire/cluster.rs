@@ -179,7 +179,8 @@ pub struct AdvanceClock {
     /// How far to move the clock, at most 400 days.
     pub by: Span,
     /// `false` (default): at once, which is like an outage of that length. `true`: from one due time to the next, as time passes;
-    /// at each the clock stands still until no worker has anything left to do.
+    /// at each the clock stands still until no worker has anything left to do. Workers that are silent for the length of a lease,
+    /// in real time, are not waited for; one call waits 50 s at most.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until_idle: Option<bool>,
 }

@@ -94,13 +94,24 @@ async fn walk(api: &Api, until: Timestamp) -> Result<(), Error> {
             return Ok(());
         }
         let due = api.replica.read().next_due_after(now.logged())?;
-        let next = opens.into_iter().chain(due).min();
+        let next = opens.into_iter().chain(due).chain(first_lease_end(api));
+        let next = next.min();
         clock.move_to(next.map_or(until, |next| next.shown().min(until)));
     }
 }
 
+fn first_lease_end(api: &Api) -> Option<Timestamp> {
+    let state = api.replica.resident();
+    state
+        .leases
+        .values()
+        .map(|lease| state.lease_ends_at(lease))
+        .min()
+}
+
 /// Whether an execution is with a worker, or may soon be because its queue has one; waits for the next change then. What nobody
-/// took within `patience` is not waited for again until somebody takes something.
+/// took within `patience` is not waited for again until somebody takes something. Workers that say nothing for as long as
+/// a lease lasts, in real time, are dead.
 async fn is_at_work(api: &Api, patience: &mut Duration) -> Result<bool, Error> {
     let index = api.consensus.applied(0).await?;
     let workers = api.leader.workers();
@@ -112,16 +123,24 @@ async fn is_at_work(api: &Api, patience: &mut Duration) -> Result<bool, Error> {
         let is_served = |no| serves_all || names(no);
         let mut lines = state.counts.iter();
         let ready = lines.any(|((queue, _), counts)| counts.ready > 0 && is_served(queue));
-        (!state.leases.is_empty(), ready)
+        (
+            state.leases.values().map(|lease| lease.duration).min(),
+            ready,
+        )
     };
-    if leased {
+    if let Some(lease) = leased {
         *patience = TAKEN_WITHIN;
-    } else if !ready || patience.is_zero() {
+        let heard = api.consensus.applied(index + 1);
+        return Ok(tokio::time::timeout(Duration::from_millis(lease.0), heard)
+            .await
+            .is_ok());
+    }
+    if !ready || patience.is_zero() {
         return Ok(false);
     }
     let changed = tokio::time::timeout(*patience, api.consensus.applied(index + 1)).await;
-    if changed.is_err() && !leased {
+    if changed.is_err() {
         *patience = Duration::ZERO;
     }
-    Ok(leased || changed.is_ok())
+    Ok(changed.is_ok())
 }
