@@ -45,7 +45,7 @@ const ROOM: usize = 2_048;
 /// Items that each class may hold, however many classes there are.
 const ROOM_LEAST: usize = 8;
 /// Classes of a line in memory, beside those of keys with limits. Work of further ones waits until some are gone.
-const CLASSES_MAX: usize = 10_000;
+const CLASSES_MAX: usize = punctual_base::limits::READY_CLASSES.longest();
 /// Changes noted while a page is being read; with more of them the page is read again.
 const NOTES_MAX: usize = 4_096;
 
