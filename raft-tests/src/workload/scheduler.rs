@@ -9,8 +9,10 @@
 //! 4. An acknowledged submission exists in the end and is final once the workers had time.
 //! 5. Every node's whole state is sound (`store verify`) and equal to the others'; so are its digests on the way.
 //! 6. Nothing comes early or late by the true time, and nothing is written that a node cannot read (`truth`).
+//! 7. What is ready is not passed over while workers ask (`stranded`).
 
 mod clients;
+mod stranded;
 mod truth;
 mod witness;
 
@@ -62,6 +64,7 @@ struct Shared {
     backup: Mutex<Arc<MemStore>>,
     members: Mutex<BTreeMap<u64, Member>>,
     witness: Witness,
+    stranded: stranded::Stranded,
     /// The first digest of each place.
     digests: Mutex<BTreeMap<(u64, Scope), u64>>,
     promises: Promises,

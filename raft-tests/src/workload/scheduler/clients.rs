@@ -31,7 +31,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, steady};
+use super::{CHAIN_DELAY, CHAINED, STEADY, SchedulerWorkload, Shared, steady};
 use crate::sim::World;
 
 /// Longest that a client waits for an answer.
@@ -40,6 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const DRAIN: Duration = Duration::from_secs(25);
 /// Edited schedules.
 const EDITED: u64 = 3;
+/// Leases that a worker holds at most.
+pub(super) const SLOTS: u32 = 6;
 
 /// What clients were promised.
 #[derive(Default)]
@@ -109,7 +111,7 @@ fn name<T>(made: Result<T, punctual_base::ids::InvalidName>) -> T {
     made.unwrap_or_else(|e| panic!("a name of the workload is invalid: {e}"))
 }
 
-fn queue() -> QueueId {
+pub(super) fn queue() -> QueueId {
     name(QueueId::new("work"))
 }
 
@@ -409,7 +411,7 @@ impl Client {
         let mut calls = 0_u64;
         let mut reports: Vec<ReportItem> = Vec::new();
         while !*stop.lock() {
-            let Some((leader, _)) = self.leads() else {
+            let Some((leader, replica)) = self.leads() else {
                 self.pause(20..100).await;
                 continue;
             };
@@ -423,7 +425,7 @@ impl Client {
                 max_bytes: 1 << 20,
                 wait: Millis(self.rng.random_range(0..600)),
                 lease: Millis(self.rng.random_range(1_000..3_000)),
-                slots: Some(6),
+                slots: Some(SLOTS),
                 kinds: None,
                 labels: BTreeMap::new(),
                 start_confirmation: None,
@@ -437,6 +439,12 @@ impl Client {
             match timeout(patience, leader.claim(claim)).await {
                 Ok(Ok(claimed)) => {
                     reports.clear();
+                    if claimed.leases.is_empty() {
+                        let Shared {
+                            stranded, witness, ..
+                        } = &*self.workload.shared;
+                        stranded.check(&self.world, witness, &replica, &worker);
+                    }
                     for granted in &claimed.leases {
                         self.handle(&leader, &worker, granted, &mut reports).await;
                     }

@@ -1,18 +1,21 @@
 //! Each entry against what only the harness knows: the true time, and the builds of the nodes.
 //!
 //! Callers: the wrapped state machine. Time is judged under every ill, and among drawn faults until the first one hits a clock:
-//! a majority of clocks may then be wrong alike, which is believed. Leases and retention go by log time, so its bound is theirs.
+//! a majority of clocks may then be wrong alike, which is believed. Leases go by log time, so its bound is theirs.
 
 use std::any::Any;
 use std::sync::Arc;
 
 use punctual_base::record::LEVEL;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::admin::{AdminCommand, AdvanceRetention};
 use punctual_model::command::codec::Frame;
 use punctual_model::command::outcome::{GrantResult, Outcome};
 use punctual_model::command::schedules::{ScheduleCommand, Step};
 use punctual_model::command::{Batch, Command};
+use punctual_model::retention::RetentionClass;
 use punctual_state::replica::{BatchAnswer, Replica};
+use punctual_store::keys;
 
 use crate::sim::World;
 use crate::sim::ills::Ill;
@@ -20,6 +23,8 @@ use crate::sim::ills::Ill;
 const EARLY_MAX: Millis = Millis(10);
 /// A few late reads and slow commits in a row.
 const LATE_MAX: Millis = Millis::secs(10);
+/// The default of `max_clock_leap`.
+const LEAP_MAX: Millis = Millis::minutes(1);
 
 /// Call after `batch` was applied for the first time.
 pub(super) fn check(
@@ -29,13 +34,7 @@ pub(super) fn check(
     answer: Option<&Arc<dyn Any + Send + Sync>>,
 ) {
     let wrong = |what| world.observer().violation(what);
-    let oldest = world.oldest_build();
-    let mut frames = batch.commands.iter().flat_map(Frame::encode);
-    if oldest < LEVEL && frames.any(|frame| frame.level() > oldest) {
-        wrong(format!(
-            "a node of level {oldest} cannot read what was written"
-        ));
-    }
+    check_level(world, batch);
     let count = |name| world.counters().get(name);
     let answer = answer.and_then(|answer| answer.downcast_ref::<BatchAnswer>());
     let (Some(answer), 0) = (
@@ -47,7 +46,7 @@ pub(super) fn check(
     let (truth, resident) = (world.truth(), replica.resident());
     // The clocks step forward again in the end, and a leader may follow within `max_clock_leap` before it has heard the others.
     let early_max = match world.options().ill {
-        Some(Ill::ClocksSetBack) if world.is_chaos_over() => Millis::minutes(1),
+        Some(Ill::ClocksSetBack) if world.is_chaos_over() => LEAP_MAX,
         _ => EARLY_MAX,
     };
     let has_come = |what: &str, at: Timestamp| {
@@ -79,6 +78,12 @@ pub(super) fn check(
                     }
                 }
             }
+            (Command::Admin(AdminCommand::AdvanceRetention(sweep)), _) => {
+                world.counters().add("sweeps", 1);
+                if is_early(sweep, truth.plus(LEAP_MAX)) {
+                    wrong(format!("{sweep:?} came at {truth}"));
+                }
+            }
             (_, Outcome::Granted(results)) => {
                 for result in results {
                     if let GrantResult::Granted(granted) = result {
@@ -89,4 +94,20 @@ pub(super) fn check(
             _ => {}
         }
     }
+}
+
+fn check_level(world: &World, batch: &Batch) {
+    let oldest = world.oldest_build();
+    let mut frames = batch.commands.iter().flat_map(Frame::encode);
+    if oldest < LEVEL && frames.any(|frame| frame.level() > oldest) {
+        let what = format!("a node of level {oldest} cannot read what was written");
+        world.observer().violation(what);
+    }
+}
+
+/// Whether `sweep` removes history, or an idempotency answer of the last day, that must still be there at `now`.
+fn is_early(sweep: &AdvanceRetention, now: Timestamp) -> bool {
+    let is_kept = |(class, from): &(u8, u32)| *from > RetentionClass(*class).first_kept(now);
+    let answers = keys::idempotency_bucket(now.minus(Millis::days(1)));
+    sweep.classes.iter().any(is_kept) || sweep.idempotency_from > Some(answers)
 }

@@ -100,6 +100,11 @@ impl Witness {
         seen.expiries(replica, before, answer.now);
     }
 
+    /// The token of the latest lease on `id`.
+    pub(super) fn token(&self, id: &ExecutionId) -> Option<u64> {
+        self.0.lock().tokens.get(id).copied()
+    }
+
     /// Every rule that was broken.
     pub(super) fn finish(&self) -> Vec<String> {
         self.0.lock().wrong.clone()

@@ -1,0 +1,64 @@
+//! Ready work must not lie there while workers go away with nothing.
+//!
+//! Callers: workers, after each empty answer. The drain at the end of a run would not see this: the next leader reads the lines anew.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use punctual_base::ids::{ExecutionId, TenantNo, WorkerId};
+use punctual_leader::lines::{Edge, page};
+use punctual_state::replica::Replica;
+
+use super::clients::{SLOTS, queue};
+use super::witness::Witness;
+use crate::sim::World;
+
+/// How long an execution may be passed over, in milliseconds: where background reads are prompt, and where they take seconds.
+const PASSED_OVER_MAX: [u64; 2] = [1_000, 10_000];
+/// So many entries later, a grant that was under way has landed, however slow the disks are.
+const ENTRIES: u64 = 10;
+
+/// The term, an execution, and the token of its last lease.
+type Waiting = (u64, ExecutionId, Option<u64>);
+
+/// What was ready at the last empty answer, with the time and the log index of the first one.
+#[derive(Default)]
+pub(super) struct Stranded(Mutex<BTreeMap<Waiting, (u64, u64)>>);
+
+impl Stranded {
+    /// `worker` got nothing from the leader whose state is `replica`.
+    pub(super) fn check(
+        &self,
+        world: &World,
+        witness: &Witness,
+        replica: &Replica,
+        worker: &WorkerId,
+    ) {
+        let (view, _, index) = replica.view();
+        let resident = replica.resident();
+        let held = resident.held.get(worker).map_or(0, |held| held.len());
+        let no = resident.queue_numbers.get(&queue());
+        let Some(no) = no.filter(|_| held < SLOTS as usize) else {
+            return;
+        };
+        let wanted = page::Wanted {
+            from: Edge::Start,
+            rows: 100,
+        };
+        let ready = page::read(view.as_ref(), *no, TenantNo::DEFAULT, &wanted).unwrap_or_default();
+        let now = world.trace().now_ms();
+        let bound = PASSED_OVER_MAX[usize::from(world.options().reads_late)];
+        let mut seen = self.0.lock();
+        let before = std::mem::take(&mut *seen);
+        for (_, _, id) in ready.items.into_iter().map(|item| item.order) {
+            let waiting = (resident.cluster.office_term, id.clone(), witness.token(&id));
+            let (since, at) = before.get(&waiting).copied().unwrap_or((now, index));
+            if now - since > bound && index >= at + ENTRIES {
+                let what = format!("{id} is ready since {since} ms, and {worker} got nothing");
+                world.observer().violation(what);
+            }
+            seen.insert(waiting, (since, at));
+        }
+        world.counters().add("empty_answers", 1);
+    }
+}
