@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::bench::load::{noise, post, spread, submit_batches, wall_ms};
-use crate::bench::report::{millis, percentiles};
+use crate::bench::report::{millis, not_doubled, percentiles};
 use crate::bench::workloads::{put_schedules, steady};
 use crate::cluster::{Cluster, command, free_ports};
 use crate::history::each_second_once;
@@ -239,7 +239,7 @@ pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
 /// does the rest, and loses its leader.
 ///
 /// # Errors
-/// The first failed call, or counts that do not add up.
+/// The first failed call, counts that do not add up, or a doubled lateness of the other work.
 pub async fn bulk(count: usize) -> Result<(String, Value), String> {
     /// The highest rate that an operation may have.
     const PACED: u32 = 1_000;
@@ -276,6 +276,7 @@ pub async fn bulk(count: usize) -> Result<(String, Value), String> {
     if usize::try_from(done) != Ok(count) {
         return Err(format!("{done} of {count} were cancelled: {ended}"));
     }
+    not_doubled(&quiet["lateness_ms"], &beside["lateness_ms"])?;
     let figures = json!({
         "nodes": 3, "rate": PACED, "done_before_abort": aborted["done"], "rest_ms": millis(began.elapsed()),
         "lateness_quiet_ms": quiet["lateness_ms"], "lateness_beside_ms": beside["lateness_ms"],

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::bench::load::{rfc3339, wall_ms};
-use crate::bench::report::millis;
+use crate::bench::report::{millis, not_doubled};
 use crate::bench::workloads::{put_schedules, steady};
 use crate::cluster::Cluster;
 use crate::http::Api;
@@ -40,9 +40,6 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
     let seconds = (count * 60 / 100_000).max(2);
     let mut figures =
         json!({"lateness_quiet_ms": steady(cluster, 200, seconds).await?.1["lateness_ms"]});
-    let p99 = |lateness: &Value| lateness["p99"].as_u64().unwrap_or(u64::MAX);
-    // Below that, the timer's tick and one slow sync decide.
-    let quiet = p99(&figures["lateness_quiet_ms"]).max(20);
     for (name, path, body, hour) in [
         (
             "holiday",
@@ -71,12 +68,7 @@ pub async fn replan(cluster: &Cluster, count: usize) -> Result<(String, Value), 
                 "{name}: {listed} of {count} were listed, and next comes {first}"
             ));
         }
-        let beside_p99 = p99(&beside.1["lateness_ms"]);
-        if beside_p99 > quiet.saturating_mul(2) {
-            return Err(format!(
-                "{name}: lateness p99 was {beside_p99} ms; {figures}"
-            ));
-        }
+        not_doubled(&figures["lateness_quiet_ms"], &beside.1["lateness_ms"])?;
         figures[name] = json!({"dry_run_ms": dry_run_ms, "replan_ms": replan_ms, "lateness_beside_ms": beside.1["lateness_ms"]});
     }
     let began = Instant::now();

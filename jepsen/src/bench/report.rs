@@ -73,6 +73,17 @@ pub fn per_item(total: u64, items: u64) -> f64 {
     (total as f64 / items.max(1) as f64 * 10.0).round() / 10.0
 }
 
+/// Compares the lateness of work beside something with that in quiet.
+///
+/// # Errors
+/// When its p99 is over twice as high. Below 20 ms the timer's tick and one slow sync decide, so less counts as 20.
+pub fn not_doubled(quiet: &Value, beside: &Value) -> Result<(), String> {
+    match (quiet["p99"].as_u64(), beside["p99"].as_u64()) {
+        (Some(before), Some(now)) if now <= 2 * before.max(20) => Ok(()),
+        _ => Err(format!("lateness went from {quiet} to {beside}")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
