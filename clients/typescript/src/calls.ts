@@ -49,7 +49,8 @@ export interface AdvanceClock {
   by: Span;
   /**
    * `false` (default): at once, which is like an outage of that length. `true`: from one due time to the next, as time
-   * passes; at each the clock stands still until no worker has anything left to do.
+   * passes; at each the clock stands still until no worker has anything left to do. Workers that are silent for the
+   * length of a lease, in real time, are not waited for; one call waits 50 s at most.
    */
   until_idle?: boolean | null;
 }

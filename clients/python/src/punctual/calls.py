@@ -43,7 +43,8 @@ class AdvanceClock(TypedDict):
     """How far to move the clock, at most 400 days. From 1ms to 400d."""
     until_idle: NotRequired[bool | None]
     """`false` (default): at once, which is like an outage of that length. `true`: from one due time to the next, as
-    time passes; at each the clock stands still until no worker has anything left to do.
+    time passes; at each the clock stands still until no worker has anything left to do. Workers that are silent for
+    the length of a lease, in real time, are not waited for; one call waits 50 s at most.
     """
 
 
