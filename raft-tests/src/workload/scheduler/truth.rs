@@ -54,7 +54,9 @@ pub(super) fn check(
             wrong(format!("{what} {at} came at {truth}"));
         }
     };
+    let offset = resident.cluster.corrections.offset();
     has_come("log time", answer.now);
+    has_come("calendar time", answer.now.shifted(-offset));
     // Elsewhere an entry may wait long for a majority.
     if world.options().ill == Some(Ill::ClocksSetBack)
         && count("ills") > 0
@@ -69,9 +71,7 @@ pub(super) fn check(
                     let Step::Create { planned, .. } = step else {
                         continue;
                     };
-                    let due = planned
-                        .due_at
-                        .shifted(resident.cluster.corrections.offset());
+                    let due = planned.due_at.shifted(offset);
                     has_come("the occurrence of", due);
                     if answer.now.since(due.max(resident.cluster.took_office_at)) > LATE_MAX {
                         wrong(format!("the occurrence of {due} came only at {truth}"));
