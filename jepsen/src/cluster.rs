@@ -4,9 +4,10 @@
 //! added.
 
 use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use reqwest::Method;
@@ -15,6 +16,7 @@ use tempfile::TempDir;
 
 use crate::http::Api;
 use crate::links::Links;
+use crate::port::Port;
 use crate::procfs::{self, Usage};
 use crate::wait;
 
@@ -49,6 +51,7 @@ struct Node {
     log: PathBuf,
     url: String,
     child: Option<Child>,
+    _ports: Arc<[Port; 2]>,
 }
 
 /// A cluster of one, three or five processes.
@@ -449,22 +452,23 @@ struct Place {
     api: u16,
     listens: SocketAddr,
     reached: SocketAddr,
+    ports: Arc<[Port; 2]>,
 }
 
 impl Place {
     async fn find(id: u64, links: Option<&Links>) -> Result<Self, String> {
-        let ports = free_ports(2)?;
-        let port = |n: usize| ports.get(n).copied().unwrap_or(0);
-        let listens = SocketAddr::from(([127, 0, 0, 1], port(1)));
+        let ports = Arc::new([Port::reserve()?, Port::reserve()?]);
+        let (api, listens) = (ports[0].address.port(), ports[1].address);
         let reached = match links {
             Some(links) => links.before(id, listens).await?,
             None => listens,
         };
         Ok(Self {
             id,
-            api: port(0),
+            api,
             listens,
             reached,
+            ports,
         })
     }
 }
@@ -501,19 +505,8 @@ fn prepare(dir: &Path, own: &Place, founders: &[Place], extra: &str) -> Result<N
         log: home.join("log"),
         url: format!("http://127.0.0.1:{}", own.api),
         child: None,
+        _ports: Arc::clone(&own.ports),
     })
-}
-
-/// Ports that were free a moment ago.
-pub(crate) fn free_ports(count: usize) -> Result<Vec<u16>, String> {
-    let mut held = Vec::new();
-    for _ in 0..count {
-        let listener = TcpListener::bind("127.0.0.1:0").map_err(|e| e.to_string())?;
-        held.push(listener);
-    }
-    held.iter()
-        .map(|l| l.local_addr().map(|a| a.port()).map_err(|e| e.to_string()))
-        .collect()
 }
 
 fn tail(log: &Path) -> String {

@@ -14,6 +14,7 @@ pub mod history;
 pub mod http;
 pub mod links;
 pub mod observe;
+pub mod port;
 pub mod procfs;
 pub mod wait;
 pub mod watcher;

@@ -2,12 +2,11 @@
 
 #![allow(clippy::expect_used, reason = "tests fail by panicking")]
 
-use std::net::TcpListener;
-
 use jepsen::cluster::Cluster;
 use jepsen::history::{each_second_once, put_ticks};
 use jepsen::http::Api;
 use jepsen::observe::submit;
+use jepsen::port::Port;
 use jepsen::wait::{self, WIDE};
 use jepsen::watcher::Watchers;
 use reqwest::Method;
@@ -49,8 +48,8 @@ async fn fires_on(watchers: &Watchers) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_grows_to_five_and_back_and_no_occurrence_is_lost_or_doubled() {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    let listens = format!("peer_listen = \"{}\"\n", free.expect("a port"));
+    let port = Port::reserve().expect("a port");
+    let listens = format!("peer_listen = \"{}\"\n", port.address);
     let mut nodes = Cluster::start(1, &listens).await.expect("a node");
     for id in 2..=5 {
         nodes.prepare_joining(id, "").await.expect("files");

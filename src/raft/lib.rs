@@ -45,6 +45,10 @@ mod message;
 pub mod net;
 mod network;
 mod node;
+#[cfg(test)]
+#[allow(unreachable_pub, reason = "it is public where it lies")]
+#[path = "../../jepsen/src/port.rs"]
+mod port;
 mod propose;
 mod reach;
 mod recall;

@@ -1,6 +1,10 @@
 //! Real processes of the binary, for tests of what people see.
 
-use std::net::{SocketAddr, TcpListener};
+#[allow(unreachable_pub, reason = "it is public where it lies")]
+#[path = "../../jepsen/src/port.rs"]
+mod port;
+
+use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -28,8 +32,7 @@ pub(crate) fn punctual(words: &[&str]) -> Command {
     command
 }
 
-/// Where nobody listens yet.
+/// Where nobody else listens while this process lives.
 pub(crate) fn free_address() -> SocketAddr {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    free.expect("a free port")
+    Box::leak(Box::new(port::Port::reserve().expect("a port"))).address
 }

@@ -11,10 +11,11 @@ use tokio::time::{Instant, sleep};
 use crate::bench::load::{noise, post, spread, submit_batches, wall_ms};
 use crate::bench::report::{millis, not_doubled, percentiles};
 use crate::bench::workloads::{put_schedules, steady};
-use crate::cluster::{Cluster, command, free_ports};
+use crate::cluster::{Cluster, command};
 use crate::history::each_second_once;
 use crate::http::Api;
 use crate::observe::{EXECUTIONS, holdings};
+use crate::port::Port;
 use crate::procfs;
 use crate::wait::{self, WIDE};
 use crate::watcher::Watchers;
@@ -183,9 +184,9 @@ async fn fill(cluster: &Cluster, bytes: u64) -> Result<(), String> {
 /// # Errors
 /// The first failed call.
 pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
-    let port = free_ports(1)?.pop().unwrap_or(0);
-    let settings =
-        format!("peer_listen = \"127.0.0.1:{port}\"\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
+    let port = Port::reserve()?;
+    let address = port.address;
+    let settings = format!("peer_listen = \"{address}\"\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
     let mut cluster = Cluster::start(1, &settings).await?;
     fill(&cluster, bytes).await?;
     let api = cluster.api()?;

@@ -30,7 +30,7 @@ pub(super) struct Postgres {
     _process: Process,
     _proxy: JoinSet<()>,
     pub dir: tempfile::TempDir,
-    port: u16,
+    port: jepsen::port::Port,
     proxy_port: u16,
     plot: Arc<Mutex<Plot>>,
 }
@@ -88,10 +88,8 @@ impl Postgres {
     pub(super) async fn start() -> Option<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy_port = listener.local_addr().unwrap().port();
-        // Below the ports that the kernel hands out: seconds pass until PostgreSQL binds it.
-        let port = (10_000 + proxy_port % 20_000..32_000)
-            .find(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok())
-            .unwrap();
+        let reserved = jepsen::port::Port::reserve().unwrap();
+        let port = reserved.address.port();
         let (dir, plot, mut proxy) = (tempfile::tempdir().unwrap(), Arc::default(), JoinSet::new());
         let process = Process::real("postgres", dir.path(), Some(port)).await?;
         let shared = Arc::clone(&plot);
@@ -105,7 +103,7 @@ impl Postgres {
             _process: process,
             _proxy: proxy,
             dir,
-            port,
+            port: reserved,
             proxy_port,
             plot,
         })
@@ -125,7 +123,10 @@ impl Postgres {
 
     /// As the superuser, and not through the proxy.
     pub(super) fn sql(&self, statements: &str) -> String {
-        let connection = format!("host=127.0.0.1 port={} user=postgres", self.port);
+        let connection = format!(
+            "host=127.0.0.1 port={} user=postgres",
+            self.port.address.port()
+        );
         let out = Command::new(self.dir.path().join("psql"))
             .args(["-XqAt", &connection, "-c", statements])
             .output()

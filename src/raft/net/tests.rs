@@ -103,7 +103,9 @@ async fn pair_of(server_cluster: &str, server_id: u64) -> Pair {
         tokio::runtime::Handle::current(),
         Arc::new(SystemClock),
     ));
-    let socket = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let socket = TcpListener::bind(crate::tests::own_address())
+        .await
+        .expect("a free port");
     let peer = socket.local_addr().expect("an address").to_string();
     let echo = Arc::new(Echo::default());
     let told = Arc::default();

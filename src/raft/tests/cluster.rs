@@ -135,7 +135,7 @@ impl Cluster {
         };
         let mut sockets = Vec::new();
         for id in 1..=nodes {
-            let socket = TcpListener::bind("127.0.0.1:0").await.map_err(io)?;
+            let socket = TcpListener::bind(super::own_address()).await.map_err(io)?;
             let peer = socket.local_addr().map_err(io)?.to_string();
             let api = format!("http://node-{id}");
             cluster.members.insert(id, NodeAddress { peer, api });
@@ -491,7 +491,7 @@ async fn dead_node_is_replaced_by_an_empty_one_through_a_snapshot() -> Result<()
         "the start of the log is gone"
     );
 
-    let socket = TcpListener::bind("127.0.0.1:0").await.map_err(io)?;
+    let socket = TcpListener::bind(super::own_address()).await.map_err(io)?;
     let fresh = NodeAddress {
         peer: socket.local_addr().map_err(io)?.to_string(),
         api: "http://node-4".into(),

@@ -4,3 +4,8 @@ mod cluster;
 mod guards;
 mod machine;
 mod suite;
+
+/// Where a node listens, and may listen again after it was down.
+pub(crate) fn own_address() -> std::net::SocketAddr {
+    Box::leak(Box::new(crate::port::Port::reserve().expect("a port"))).address
+}
