@@ -112,7 +112,7 @@ bounds! {
     COMPUTING_MS: 0 ..= 2_000 "ms", "How long such a dry run, or a forecast, goes on reading schedules; it ends with a cursor or a smaller sample.";
     DEAD_LETTER_GROUPS: 0 ..= 1_000 "items", "Groups of dead letters in an answer; `complete` says whether there are more.";
     DEAD_LETTER_GROUP_ROWS: 0 ..= 20_000 "items", "Rows that such an answer adds up.";
-    READY_CLASSES: 0 ..= 10_000 "items", "Combinations of kind, `requires` and `prefers` among the ready work of one tenant in one queue; work of further ones waits until some are gone.";
+    READY_CLASSES: 0 ..= 10_000 "items", "Combinations of kind, `requires` and `prefers` that the leader keeps in memory of the ready work of one tenant in one queue; further ones are read from disk when a worker asks for them.";
     STATS_TENANTS: 0 ..= 1_000 "items", "Tenants in the statistics of a queue.";
     EXPLAIN_TENANTS: 0 ..= 20 "items", "Tenants whose work the explanation of a queue looks at.";
     EXPLAIN_READY: 0 ..= 1_000 "items", "Ready executions that it looks at.";

@@ -98,13 +98,16 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Opens every line that has something ready, by the counters. Nothing is read yet.
+    /// Opens every line that has something ready or leased, by the counters. Nothing is read yet.
     #[must_use]
     pub fn rebuild(resident: &Resident) -> Self {
         let mut new = Self::default();
         for ((queue, tenant), counts) in &resident.counts {
             if counts.ready > 0 {
                 new.open(resident, *queue, *tenant, Line::unread());
+            } else if counts.leased > 0 {
+                // Opened later, it would read a count that is ahead of the ends that it is still to be told of.
+                new.open(resident, *queue, *tenant, Line::empty());
             }
         }
         new
@@ -244,6 +247,7 @@ impl Admission {
             let Some(hint) = sharer.line.take(&order) else {
                 return;
             };
+            sharer.line.look_before(want.filter, &order);
             want.bytes = want.bytes.saturating_sub(bytes);
             want.first = false;
             want.max -= 1;

@@ -9,7 +9,8 @@
 //! Invariants:
 //! 1. Of each class memory holds every stored item before the class's edge that is neither gone nor in a grant under way.
 //!    So the first one in memory is the first of its class, however long the line is.
-//! 2. A class that is not in memory has nothing before the line's own edge. So a line that was read to its end once (or
+//! 2. A class that is not in memory has nothing before the line's own edge ([`crowd`]: when there are too many for memory).
+//!    So a line that was read to its end once (or
 //!    was empty when this leader first saw it) takes new kinds of work in without reading, behind whatever backlog.
 //! 3. A page is read from an edge, and moves every edge that lies in it. What happens to the line meanwhile is noted and
 //!    merged, since the page's snapshot may be older.
@@ -19,7 +20,9 @@
 //! line of `N` costs `N / n` rows a grant at most, and none while its items fit into memory ([`ROOM`]).
 
 mod classes;
+mod crowd;
 mod filter;
+mod merge;
 mod order;
 pub mod page;
 
@@ -28,7 +31,7 @@ pub use filter::Filter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::lines::page::{Page, Wanted};
+use crate::lines::page::Wanted;
 
 use punctual_base::ids::{ExecutionId, Kind};
 use punctual_base::time::{Millis, Timestamp};
@@ -44,8 +47,6 @@ const PAGE_MOST: usize = 65_536;
 const ROOM: usize = 2_048;
 /// Items that each class may hold, however many classes there are.
 const ROOM_LEAST: usize = 8;
-/// Classes of a line in memory, beside those of keys with limits. Work of further ones waits until some are gone.
-const CLASSES_MAX: usize = punctual_base::limits::READY_CLASSES.longest();
 /// Changes noted while a page is being read; with more of them the page is read again.
 const NOTES_MAX: usize = 4_096;
 
@@ -142,6 +143,11 @@ pub struct Line {
     /// Pages in a row that brought nothing.
     barren: u32,
     loading: Option<Loading>,
+    bounds: crowd::Bounds,
+    /// How far searches have come beyond the line's edge.
+    searched: BTreeMap<crowd::Search, Edge>,
+    /// Those that want a page.
+    asking: BTreeSet<crowd::Search>,
 }
 
 impl Line {
@@ -163,16 +169,11 @@ impl Line {
         }
     }
 
-    /// An item entered the stored line.
+    /// An item entered the stored line, or was not granted after all and is still there.
     pub fn offer(&mut self, offer: Offer) {
-        let Some(class) = self.class_for(offer.order.0, &offer.value, offer.is_limited) else {
-            // No room for one more class: what is new of those outside memory is in the store only.
-            let place = Edge::At(offer.order, false);
-            if place < self.edge {
-                self.edge = place;
-                self.void_page();
-            }
-            return;
+        let class = match self.class_for(offer.order.0, &offer.value, offer.is_limited) {
+            Ok(class) => class,
+            Err(class) => return self.leave_outside(&class, offer),
         };
         if self
             .classes
@@ -185,6 +186,9 @@ impl Line {
             self.note(|notes| notes.offered.push(offer));
             // It may have been made for this one.
             self.change(&class, |_| ());
+            if self.heads.is_empty() {
+                self.want_more(None);
+            }
         }
     }
 
@@ -216,27 +220,20 @@ impl Line {
             (w.items.remove(order), edge)
         })?;
         self.want(edge);
+        if !self.edge.covers(order) {
+            // Its class may be forgotten, and made again by a page that still shows it.
+            self.note(|notes| notes.withdrawn.extend([order.clone()]));
+        }
         if self.heads.is_empty() {
-            self.want_more(|_| true);
+            self.want_more(None);
         }
         value
-    }
-
-    /// Puts an item back that was not granted after all and is still in the stored line.
-    pub fn put_back(&mut self, offer: Offer) {
-        if let Some(class) = self.class_for(offer.order.0, &offer.value, offer.is_limited) {
-            self.change(&class, |w| {
-                if w.edge.covers(&offer.order) {
-                    w.items.insert(offer.order, offer.value);
-                }
-            });
-        }
     }
 
     /// Sets the class of an item aside until [`Line::release`]; for a key: what has the same key.
     pub fn hold(&mut self, by: HeldBy, rank: u8, value: &LineValue) {
         let is_limited = matches!(by, HeldBy::Key(_));
-        let Some(class) = self.class_for(rank, value, is_limited) else {
+        let Ok(class) = self.class_for(rank, value, is_limited) else {
             return;
         };
         if let Some(before) = self.classes.get(&class).and_then(|w| w.held.clone()) {
@@ -247,7 +244,7 @@ impl Line {
         self.change(&class, |w| w.held = Some(by));
         if self.heads.is_empty() {
             // No worker is asked for a line of which nothing may go, so none would say that it found nothing.
-            self.want_more(|_| true);
+            self.want_more(None);
         }
     }
 
@@ -272,7 +269,12 @@ impl Line {
 
     /// A worker found nothing for its filter: what the store may still hold for it is wanted.
     pub fn look_deeper(&mut self, filter: &Filter) {
-        self.want_more(|class| filter.admits(&class.kind, &class.requires));
+        self.want_more(Some(filter));
+    }
+
+    /// A worker found an item: older ones for it may be of classes that found no room.
+    pub fn look_before(&mut self, filter: &Filter, found: &Order) {
+        self.search(Some(filter), Some(found));
     }
 
     /// Whether a page should be read now.
@@ -284,6 +286,8 @@ impl Line {
     /// Starts to note changes, and says what to read. Take the snapshot only after this call.
     pub fn begin_page(&mut self) -> Option<Wanted> {
         let from = self.wanted.take()?;
+        // Not when a page ends: workers have their turn at what it brought.
+        self.thin_out();
         self.loading = Some(Loading {
             from: from.clone(),
             offered: Vec::new(),
@@ -295,74 +299,6 @@ impl Line {
             from,
             rows: rows.min(PAGE_MOST),
         })
-    }
-
-    /// Merges a page read from where [`Line::begin_page`] said.
-    pub fn end_page(&mut self, page: Page) {
-        let Some(loading) = self.loading.take() else {
-            return;
-        };
-        let from = loading.from;
-        if loading.is_void {
-            self.want(Some(from));
-            return;
-        }
-        let to = page.last.map_or(Edge::End, |last| Edge::At(last, true));
-        let lies_inside = |edge: &Edge| from <= *edge && *edge < to;
-        // Classes that stop inside the page for want of room, and the first item of one that found no room at all.
-        let mut full = BTreeSet::new();
-        let mut outside = None;
-        let mut brought = 0;
-        for offer in page.items {
-            let Some(class) = self.class_for(offer.order.0, &offer.value, offer.is_limited) else {
-                outside.get_or_insert(Edge::At(offer.order, false));
-                continue;
-            };
-            let share = self.share();
-            let Some(window) = self.classes.get_mut(&class) else {
-                continue;
-            };
-            let is_known = window.edge.covers(&offer.order);
-            if is_known && page.passed_by.contains(&offer.order) {
-                // What the page left out may reach beyond the edge.
-                full.insert(Arc::clone(&class));
-            }
-            if is_known || !lies_inside(&window.edge) || full.contains(&class) {
-                continue;
-            }
-            if window.items.len() >= share || page.passed_by.contains(&offer.order) {
-                window.edge = Edge::At(offer.order, false);
-                full.insert(class);
-            } else if !loading.withdrawn.contains(&offer.order) {
-                window.items.insert(offer.order, offer.value);
-                brought += 1;
-            }
-        }
-        if lies_inside(&self.edge) {
-            self.edge = outside.unwrap_or_else(|| to.clone());
-        }
-        let classes: Vec<_> = self.classes.keys().cloned().collect();
-        for class in classes {
-            self.change(&class, |w| {
-                if lies_inside(&w.edge) && !full.contains(&class) {
-                    w.edge = to.clone();
-                }
-            });
-        }
-        self.wanted.take_if(|edge| lies_inside(edge));
-        self.barren = if brought > 0 { 0 } else { self.barren + 1 };
-        if (self.barren > 0 || self.ageing.is_some()) && self.has_room() {
-            // What comes later in the line is passed by once, not each time that somebody asks.
-            self.want(Some(self.edge.clone()));
-        }
-        for offer in loading.offered {
-            self.offer(offer);
-        }
-        // A class that has run out must not wait until all others have.
-        self.want_short(|_| true);
-        if self.heads.is_empty() {
-            self.want_more(|_| true);
-        }
     }
 
     /// Whether nothing is known of it that the store would not give again.
@@ -385,12 +321,10 @@ impl Line {
 
     // ---- pages ------------------------------------------------------------------------------------------------
 
-    /// Wants what the store may still hold of `classes`, and of those that are not in memory.
-    fn want_more(&mut self, classes: impl Fn(&Class) -> bool) {
-        self.want_short(classes);
-        if self.has_room() {
-            self.want(Some(self.edge.clone()));
-        }
+    /// Wants what the store may still hold for `filter`, or for anybody.
+    fn want_more(&mut self, filter: Option<&Filter>) {
+        self.want_short(|class| filter.is_none_or(|f| f.admits(&class.kind, &class.requires)));
+        self.search(filter, None);
     }
 
     fn want_short(&mut self, classes: impl Fn(&Class) -> bool) {

@@ -38,7 +38,7 @@ impl Admission {
         self.with(queue, tenant, |sharer| {
             sharer.leased = sharer.leased.saturating_sub(1);
             if !gone {
-                sharer.line.put_back(offer);
+                sharer.line.offer(offer);
             }
         });
         let soon = now.plus(SURPRISE);

@@ -348,3 +348,21 @@ fn an_unforeseen_refusal_is_not_tried_in_a_hot_loop() {
     bench.admission.wake(wake);
     assert_eq!(bench.pick_at(wake, 1, 1 << 20).len(), 1);
 }
+
+/// One entry ends two of three leases: the state counts one before the leader hears of the first.
+#[test]
+fn leases_of_before_an_election_that_end_together_are_counted_out_once() {
+    let (mut bench, tenant) = (Bench::new(&[1]), TenantNo(2));
+    let set_leased = |bench: &mut Bench, leased| {
+        bench.resident.counts.entry((Q, tenant)).or_default().leased = leased;
+    };
+    set_leased(&mut bench, 3);
+    bench.admission = Admission::rebuild(&bench.resident);
+    set_leased(&mut bench, 1);
+    for id in ["a", "b"] {
+        let id = ExecutionId::new(id).expect("a good name");
+        bench.admission.freed(Q, tenant, &id, None);
+        bench.offer(2, 1);
+    }
+    bench.admission.check_leased(&bench.resident);
+}

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use crate::lines::order::aged;
-use crate::lines::{CLASSES_MAX, Class, Edge, HeldBy, Line, ROOM, ROOM_LEAST, Window};
+use crate::lines::{Class, Edge, HeldBy, Line, ROOM, ROOM_LEAST, Window};
 use punctual_model::command::outcome::LineValue;
 
 impl Line {
-    /// The class of an item, made if need be; `None`: there is no room for one more.
+    /// The class of an item, made if need be; `Err` with it when there is no room for one more.
     pub(super) fn class_for(
         &mut self,
         rank: u8,
         value: &LineValue,
         is_limited: bool,
-    ) -> Option<Arc<Class>> {
+    ) -> Result<Arc<Class>, Class> {
         let mut class = Class {
             kind: value.kind.clone(),
             requires: value.requires.clone(),
@@ -23,26 +23,31 @@ impl Line {
         };
         if class.key.is_some() {
             if let Some((known, _)) = self.classes.get_key_value(&class) {
-                return Some(Arc::clone(known));
+                return Ok(Arc::clone(known));
             }
             if is_limited {
-                return Some(self.split(class));
+                return Ok(self.split(class));
             }
             class.key = None;
         }
         if let Some((known, _)) = self.classes.get_key_value(&class) {
-            return Some(Arc::clone(known));
+            return Ok(Arc::clone(known));
         }
         if !self.has_room() {
-            return None;
+            return Err(class);
         }
+        Ok(self.let_in(class))
+    }
+
+    /// Makes a class without key that is not in memory.
+    pub(super) fn let_in(&mut self, class: Class) -> Arc<Class> {
         let class = Arc::new(class);
         let window = Window {
-            edge: self.edge.clone(),
+            edge: self.known_outside(&class).clone(),
             ..Window::default()
         };
         self.classes.insert(Arc::clone(&class), window);
-        Some(class)
+        class
     }
 
     /// Gives what has the key of `class` a class of its own. It is known as far as the one without key, in which it was.
@@ -53,7 +58,7 @@ impl Line {
         };
         let class = Arc::new(class);
         let mut window = Window {
-            edge: self.edge.clone(),
+            edge: self.known_outside(&from).clone(),
             ..Window::default()
         };
         if let Some((from, _)) = self.classes.get_key_value(&from) {
@@ -110,7 +115,7 @@ impl Line {
             };
             self.classes.get(&base)
         });
-        let again = base.map_or(&self.edge, |w| &w.edge);
+        let again = base.map_or_else(|| self.known_outside(class), |w| &w.edge);
         self.classes.get(class).is_some_and(|w| w.edge >= *again)
     }
 
@@ -126,7 +131,7 @@ impl Line {
 
     /// Whether one more class may be made. Those of keys do not count, or full keys would shut other work out.
     pub(super) fn has_room(&self) -> bool {
-        self.classes.len() - self.keyed < CLASSES_MAX
+        self.classes.len() - self.keyed < self.bounds.classes
     }
 
     /// Items that one class may hold.

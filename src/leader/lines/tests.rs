@@ -2,8 +2,13 @@
 
 use proptest::prelude::*;
 
+use super::page::Page;
 use super::*;
 use punctual_base::time::Millis;
+
+mod crowded;
+
+const CLASSES_MAX: usize = punctual_base::limits::READY_CLASSES.longest();
 
 /// A stored line, read as [`page::read`] reads it.
 #[derive(Clone, Debug, Default)]
@@ -340,30 +345,6 @@ fn a_key_is_told_apart_from_the_time_on_when_it_holds_something() {
     );
     line.release(&HeldBy::Key("slow".into()));
     assert_eq!(head(&line), Some(0));
-}
-
-#[test]
-fn there_is_a_bound_on_classes_and_what_is_beyond_comes_later() {
-    let mut stored = Stored::default();
-    let mut line = Line::empty();
-    let most = CLASSES_MAX as u64;
-    for n in 0..most + 5 {
-        let value = value(&format!("k{n}"));
-        stored.0.insert(order(n), value.clone());
-        line.offer(offer(order(n), value));
-    }
-    assert_eq!(line.len(), CLASSES_MAX);
-    let last = takes(&format!("k{}", most + 4));
-    assert_eq!(
-        sought(&mut line, &stored, &last),
-        (None, 0),
-        "no reading in vain"
-    );
-    for n in 0..10 {
-        line.take(&order(n));
-        stored.0.remove(&order(n));
-    }
-    assert_eq!(sought(&mut line, &stored, &last).0, Some(most + 4));
 }
 
 #[derive(Clone, Debug)]

@@ -1,0 +1,199 @@
+//! Lines with more classes than memory has room for.
+
+use super::*;
+
+fn on_host(kind: &str, host: u64) -> LineValue {
+    LineValue {
+        requires: [("host".to_owned(), host.to_string())].into(),
+        ..value(kind)
+    }
+}
+
+fn host(shown: &str) -> Filter {
+    Filter {
+        labels: [("host".to_owned(), shown.to_owned())].into(),
+        ..Filter::default()
+    }
+}
+
+fn small(classes: usize, found: usize, line: Line) -> Line {
+    let bounds = crowd::Bounds { classes, found };
+    Line { bounds, ..line }
+}
+
+fn put(line: &mut Line, stored: &mut Stored, n: u64, value: LineValue) {
+    stored.0.insert(order(n), value.clone());
+    line.offer(offer(order(n), value));
+}
+
+/// Work for hosts `0..hosts`, one item each.
+fn crowded(mut line: Line, hosts: u64) -> (Line, Stored) {
+    let mut stored = Stored::default();
+    for n in 0..hosts {
+        put(&mut line, &mut stored, n, on_host("a", n));
+    }
+    (line, stored)
+}
+
+fn grant(line: &mut Line, stored: &mut Stored, n: u64) {
+    line.take(&order(n)).expect("the first of its class");
+    stored.0.remove(&order(n));
+}
+
+#[test]
+fn behind_too_many_classes_a_worker_reads_the_line_once() {
+    let hosts = 3 * CLASSES_MAX as u64;
+    let (mut line, mut stored) = crowded(Line::empty(), hosts);
+    assert_eq!(line.len(), CLASSES_MAX);
+    let last = host(&(hosts - 1).to_string());
+    let (first, rows) = sought(&mut line, &stored, &last);
+    assert_eq!((first, rows), (Some(hosts - 1), 2 * CLASSES_MAX));
+    grant(&mut line, &mut stored, hosts - 1);
+    assert_eq!(sought(&mut line, &stored, &last), (None, 0));
+    put(&mut line, &mut stored, hosts, on_host("a", 0));
+    put(&mut line, &mut stored, hosts + 1, on_host("b", hosts - 2));
+    assert_eq!(sought(&mut line, &stored, &last), (None, 0));
+    put(&mut line, &mut stored, hosts + 2, on_host("a", hosts - 1));
+    assert_eq!(sought(&mut line, &stored, &last), (Some(hosts + 2), 1));
+}
+
+/// Nobody asks a line of which nothing may go.
+#[test]
+fn a_paused_kind_of_too_many_classes_is_passed_by() {
+    let (mut line, mut stored) = crowded(small(10, 4, Line::empty()), 1_000);
+    for n in 0..10 {
+        line.hold(HeldBy::Kind(value("a").kind), 4, &on_host("a", n));
+    }
+    read_all(&mut line, &stored);
+    put(&mut line, &mut stored, 1_000, on_host("b", 5));
+    read_all(&mut line, &stored);
+    assert_eq!(found(&line, &host("*")), Some(1_000));
+    assert_eq!(line.len(), 11);
+}
+
+#[test]
+fn a_worker_that_is_never_idle_gets_older_work_of_a_class_without_room() {
+    let (mut line, mut stored) = crowded(small(10, 4, Line::empty()), 100);
+    for n in 100..110 {
+        put(&mut line, &mut stored, n, on_host("a", 0));
+    }
+    let both = host("0,70");
+    let mut granted = Vec::new();
+    while let (Some(n), _) = sought(&mut line, &stored, &both) {
+        grant(&mut line, &mut stored, n);
+        line.look_before(&both, &order(n));
+        read_all(&mut line, &stored);
+        granted.push(n);
+    }
+    assert_eq!(granted[..4], [0, 100, 70, 101]);
+}
+
+#[test]
+fn what_searches_let_in_and_nobody_takes_does_not_stay() {
+    let (mut line, stored) = crowded(small(10, 4, Line::empty()), 300);
+    for n in 0..300 {
+        assert_eq!(sought(&mut line, &stored, &host(&n.to_string())).0, Some(n));
+        assert!(line.classes.len() <= 21 && line.searched.len() <= 65);
+    }
+}
+
+#[test]
+fn an_item_without_room_is_not_passed_by_a_page_that_is_older() {
+    let (mut line, mut stored) = crowded(small(2, 4, Line::empty()), 3);
+    line.look_deeper(&host("7"));
+    let page = stored.read(&line.begin_page().expect("it wants one"));
+    put(&mut line, &mut stored, 7, on_host("a", 7));
+    line.end_page(page);
+    assert_eq!(sought(&mut line, &stored, &host("7")).0, Some(7));
+}
+
+/// Three kinds for six hosts, and a key whose limit is told to every second item.
+fn mixed(n: u64) -> Offer {
+    let value = LineValue {
+        concurrency_key: n.is_multiple_of(5).then(|| "k".to_owned()),
+        ..on_host(&format!("k{}", n % 3), n / 3 % 6)
+    };
+    let is_limited = n.is_multiple_of(10);
+    Offer {
+        is_limited,
+        ..offer(order(n), value)
+    }
+}
+
+/// The line and the store of a random history, with the kinds that are paused.
+struct World(Line, Stored, BTreeSet<Kind>);
+
+impl World {
+    /// Grants as admission does.
+    fn ask(&mut self, filter: &Filter) -> bool {
+        let Self(line, stored, paused) = self;
+        while let Some((place, value)) = line.find(filter, Timestamp::EPOCH) {
+            let (place, value) = (place.clone(), value.clone());
+            if paused.contains(&value.kind) {
+                line.hold(HeldBy::Kind(value.kind.clone()), 4, &value);
+                continue;
+            }
+            let first = stored.0.iter().find(|(_, v)| **v == value);
+            assert_eq!(first.map(|(o, _)| o), Some(&place), "first of its class");
+            line.take(&place);
+            line.look_before(filter, &place);
+            return stored.0.remove(&place).is_some();
+        }
+        if !line.is_empty() {
+            line.look_deeper(filter);
+        }
+        false
+    }
+
+    fn begin(&mut self) -> Option<Page> {
+        let wanted = self.0.begin_page()?;
+        let mut page = self.1.read(&Wanted { rows: 7, ..wanted });
+        for item in &mut page.items {
+            item.is_limited = mixed(item.order.1.since(Timestamp::EPOCH).0).is_limited;
+        }
+        Some(page)
+    }
+
+    fn step(&mut self, op: &Op, reading: &mut Option<Page>) {
+        let kind = |k: u8| value(&format!("k{k}")).kind;
+        match *op {
+            Op::Offer(n) if self.1.0.insert(order(n), mixed(n).value).is_none() => {
+                self.0.offer(mixed(n));
+            }
+            Op::Withdraw(n) if self.1.0.remove(&order(n)).is_some() => self.0.withdraw(&order(n)),
+            Op::Grant(who) => drop(self.ask(&who.map_or(host("*"), |n| host(&n.to_string())))),
+            Op::Hold(k) => drop(self.2.insert(kind(k))),
+            Op::Release(k) if self.2.remove(&kind(k)) => self.0.release(&HeldBy::Kind(kind(k))),
+            Op::Begin if reading.is_none() => *reading = self.begin(),
+            Op::End => reading.take().into_iter().for_each(|p| self.0.end_page(p)),
+            _ => {}
+        }
+    }
+}
+
+proptest! {
+    /// After any history, a worker that waits gets all that it may have, and then reading ends.
+    #[test]
+    fn nothing_waits_behind_classes_that_cannot_go(
+        ops in proptest::collection::vec(op(), 1..300),
+        (classes, found, unread) in (2..6_usize, 1..3_usize, any::<bool>()),
+    ) {
+        let line = if unread { Line::unread() } else { Line::empty() };
+        let mut world = World(small(classes, found, line), Stored::default(), BTreeSet::new());
+        let mut reading = None;
+        for op in ops.iter().chain([&Op::End]) {
+            world.step(op, &mut reading);
+        }
+        for filter in ["5", "1", "2,3", "*"].map(host) {
+            for turn in 0.. {
+                prop_assert!(turn < 2_000, "it reads for ever");
+                if !world.ask(&filter) {
+                    let Some(page) = world.begin() else { break };
+                    world.0.end_page(page);
+                }
+            }
+            let may_go = |v: &&LineValue| filter.admits(&v.kind, &v.requires) && !world.2.contains(&v.kind);
+            prop_assert_eq!(world.1.0.values().find(may_go), None, "for {:?}", filter);
+        }
+    }
+}
