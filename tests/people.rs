@@ -239,3 +239,51 @@ fn no_secret_is_in_any_log_page_metric_or_error() {
     let leaks: Vec<_> = said.lines().filter(|line| line.contains(PLANTED)).collect();
     assert!(leaks.is_empty(), "{leaks:#?}");
 }
+
+/// Every command of the page, in a block or in a sentence, with names of what there is.
+#[test]
+fn the_commands_for_when_things_go_wrong_work() {
+    let node = Node::start();
+    node.shell(
+        "punctual schedule put billing --every 1d --queue billing; punctual queue put mail
+         for id in dead other more; do punctual execution submit --id $id --queue mail; done
+         punctual execution submit --id later --delay 1d
+         punctual worker --queue mail -- sh -c 'exit 65' >/dev/null 2>&1 &
+         trap \"kill $!\" EXIT
+         for id in dead other more; do until punctual execution get $id | grep -q dead_lettered; do sleep 0.1; done; done",
+    );
+    let groups = node.shell("punctual execution dead-letters");
+    let group = groups
+        .split_whitespace()
+        .find(|word| word.len() == 16 && word.chars().all(|c| c.is_ascii_hexdigit()));
+    let page = include_str!("../docs/when-things-go-wrong.md");
+    let blocks = page.split("```sh\n").skip(1);
+    let blocks = blocks.filter_map(|block| Some(block.split_once("```")?.0));
+    let in_sentences = page
+        .split('`')
+        .filter(|text| text.starts_with("punctual ") && *text != "punctual worker");
+    let commands: Vec<_> = blocks.chain(in_sentences).collect();
+    assert!(commands.len() > 25, "{commands:?}");
+    for command in commands {
+        let id = match command.split(' ').nth(2) {
+            _ if command.contains(" schedule ") => "billing",
+            Some("retry") => "later",
+            Some("discard") => "other",
+            _ => "dead",
+        };
+        let names = [
+            ("ID …", id),
+            ("ID", id),
+            ("06f3k…", "later"),
+            ("QUEUE", "mail"),
+            ("GROUP", group.expect(&groups)),
+        ];
+        node.shell(
+            &names
+                .iter()
+                .fold(command.to_owned(), |text, (name, value)| {
+                    text.replace(name, value)
+                }),
+        );
+    }
+}

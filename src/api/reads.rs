@@ -306,21 +306,23 @@ impl Api {
         call: &Call,
         tenant: &TenantId,
         id: &ExecutionId,
-        is_full: bool,
+        image: Image,
     ) -> Result<(wire::Execution, Revision), Error> {
         let now = self.leader.now();
         let reader = self.state(call);
-        let found = execution_rows(&reader, tenant, id)?;
+        let mut found = execution_rows(&reader, tenant, id)?;
         if !call
             .rights
             .reaches_work_in(&reader, found.execution().queue)
         {
             return Err(Refusal::ExecutionNotFound.into());
         }
-        let payload = match is_full {
-            true => Some(reader.payload(found.execution())?),
-            false => None,
-        };
+        let mut payload = None;
+        match image {
+            Image::Full => payload = Some(reader.payload(found.execution())?),
+            Image::Basic => {}
+            Image::CreatedAt(index) => found = execution::as_created(found, index),
+        }
         let now = now.max(reader.now());
         let mut shown = show_execution((&reader, now), tenant, &found, payload);
         shown.execution_id = call.told_id(id).unwrap_or_default();
@@ -344,4 +346,15 @@ impl Api {
             None => Err(Error::new(Code::Stopping, "the node is stopping")),
         }
     }
+}
+
+/// What an answer shows of an execution.
+#[derive(Clone, Copy, Debug)]
+pub enum Image {
+    /// As it is now, with its payload.
+    Full,
+    /// As it is now, without.
+    Basic,
+    /// As the entry with this log index left it, without payload.
+    CreatedAt(u64),
 }

@@ -5,7 +5,7 @@ use crate::convert::schedule::{TemplateWire, template};
 use crate::convert::{execution_name, key, notify, policy, queue_name};
 use crate::handlers::executions::group_name;
 use crate::issues::{At, Issues};
-use punctual_base::ids::{ExecutionId, QueueId, TenantId};
+use punctual_base::ids::{ExecutionId, QueueId, Revision, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::after::{After, Otherwise, RunIf};
 use punctual_model::command::executions::{SubmitExecution, UniqueKey};
@@ -158,6 +158,40 @@ pub struct Shown<'a> {
     pub lease_ends_at: Option<Timestamp>,
     /// What it waits for.
     pub waiting_for: Option<String>,
+}
+
+/// An execution without what happened to it since the entry at `index` made it, so that a repeat gets the first answer although no
+/// answer is stored. A due time or queue that was changed since stays changed.
+#[must_use]
+pub fn as_created(found: Found, index: u64) -> Found {
+    let is_new = |row: &Execution| row.state_since == row.created_at && row.attempts.is_empty();
+    let mut row = match found {
+        Found::Open(row, _) => row,
+        Found::Final(done) => Box::new(done.execution),
+    };
+    if row.revision >= Revision::new(index + 1, 0) {
+        row.revision = Revision::new(index, 0);
+    }
+    if !is_new(&row) || row.state.is_final() {
+        row.state = match row.awaited.is_none() && row.due_at <= row.created_at {
+            true => ExecutionState::Ready,
+            false => ExecutionState::Waiting,
+        };
+        row.state_since = row.created_at;
+        (row.next_attempt_at, row.started_at, row.cancel) = (None, None, None);
+        (
+            row.attempts_started,
+            row.lease_losses,
+            row.releases,
+            row.spared,
+        ) = (0, 0, 0, 0);
+        (row.attempts, row.progress) = (Vec::new(), Vec::new());
+        if let Some(awaited) = &mut row.awaited {
+            awaited.open.clone_from(&awaited.after.executions);
+            awaited.exception = None;
+        }
+    }
+    Found::Open(row, None)
 }
 
 /// Towards answers.

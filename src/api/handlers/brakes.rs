@@ -16,7 +16,7 @@ use crate::reads::{queue_no, tenant_no};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::Revision;
-use punctual_model::brake::BrakeScope;
+use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::command::admin::{AdminCommand, PutBrake};
 use punctual_wire as wire;
 
@@ -72,8 +72,11 @@ fn scope_of(api: &Api, call: &Call) -> Result<BrakeScope, Error> {
 }
 
 fn shown(api: &Api, call: &Call, scope: &BrakeScope) -> (wire::Brake, Revision) {
-    let (reader, rights) = (api.state(call), &call.rights);
-    let row = reader.brakes.get(scope);
+    shown_of(call, scope, api.state(call).brakes.get(scope))
+}
+
+fn shown_of(call: &Call, scope: &BrakeScope, row: Option<&Brake>) -> (wire::Brake, Revision) {
+    let rights = &call.rights;
     // The webhook of a queue's brake is not for the tenants that use the queue.
     let is_own = match scope {
         BrakeScope::Key { .. } => rights.reaches_all_queues(),
@@ -91,13 +94,29 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     issues.finish()?;
     let command = AdminCommand::PutBrake(Box::new(PutBrake {
         scope: scope.clone(),
-        spec,
+        spec: spec.clone(),
     }));
     let purpose = api.purpose(&call, None)?;
     let done = api
         .administer(&call, format!("brake {scope}"), &purpose, command)
         .await?;
-    written_reply(&done, &shown(&api, &call, &scope))
+    let Some((spec, revision)) = super::first_written(&done, spec) else {
+        return written_reply(&done, &shown(&api, &call, &scope));
+    };
+    let slowed = api
+        .state(&call)
+        .brakes
+        .get(&scope)
+        .and_then(|row| row.slowed);
+    let first = spec.map(|spec| Brake {
+        scope: scope.clone(),
+        spec,
+        revision,
+        failures: 0,
+        slowed,
+        told: BTreeMap::new(),
+    });
+    written_reply(&done, &shown_of(&call, &scope, first.as_ref()))
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -183,6 +183,24 @@ fn latest(
     Ok((found.shown(call), revision))
 }
 
+/// For a repeat: the version that it wrote, or its definition alone when that is not kept any more.
+fn as_written(
+    api: &Api,
+    call: &Call,
+    (spec, revision): &(CalendarSpec, Revision),
+) -> Result<(wire::Calendar, Revision), Error> {
+    let mut versions = Found::named(api, call).into_iter().flatten();
+    let shown = match versions.find(|found| found.version.revision == *revision) {
+        Some(found) => found.shown(call),
+        None => wire::Calendar {
+            calendar: Some(name(call)?.to_string()),
+            revision: call.told(*revision),
+            ..spec_out(spec)
+        },
+    };
+    Ok((shown, *revision))
+}
+
 async fn write(
     api: &Arc<Api>,
     call: &Call,
@@ -204,7 +222,10 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (body, query): (wire::Calendar, _) = (call.body()?, moves::query(&call)?);
     let (id, expect) = (name(&call)?, call.expect(body.revision.as_deref())?);
     let spec = api.long_read(move |_| spec(body, &id)).await?;
-    let done = write(&api, &call, Some(spec), expect).await?;
+    let done = write(&api, &call, Some(spec.clone()), expect).await?;
+    if let Some(first) = super::first_written(&done, spec) {
+        return written_reply(&done, &as_written(&api, &call, &first)?);
+    }
     let moves = moves::of_dry_run(&api, &call, query, Some(call.tenant()?)).await?;
     written_reply(&done, &latest(&api, &call, moves)?)
 }

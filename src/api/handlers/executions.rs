@@ -16,7 +16,7 @@ use crate::cursor::ListQuery;
 use crate::handlers::{deleted_reply, words};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
-use crate::reads::{show_execution, tenant_no};
+use crate::reads::{Image, show_execution, tenant_no};
 use crate::reply::{Reply, written_word};
 use crate::routes::{Route, handler};
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
@@ -175,7 +175,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     made_reply(&api, &call, &tenant, &done)
 }
 
-/// The answer to whatever made or found an execution: that one, as it is now.
+/// The answer to whatever made or found an execution: a new one as it was made, another as it is now.
 fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<Reply, Error> {
     let (written, id) = submitted(done)?;
     let status = if written == Written::Existing {
@@ -205,7 +205,11 @@ fn shown_after(
     (tenant, id): (&TenantId, &ExecutionId),
     done: &Done,
 ) -> Result<(wire::Execution, Revision), Error> {
-    match api.read_execution(call, tenant, id, false) {
+    let image = match submitted(done) {
+        Ok((Written::Created | Written::Replaced, _)) => Image::CreatedAt(done.index),
+        _ => Image::Basic,
+    };
+    match api.read_execution(call, tenant, id, image) {
         Err(error) if error.code == Code::ExecutionNotFound => {
             let bare = wire::Execution {
                 execution_id: id.to_string(),
@@ -306,7 +310,8 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         api.consensus.read_barrier().await?;
     }
     let is_full = is_full && call.rights.sees_payloads();
-    let (shown, revision) = api.read_execution(&call, &tenant, &id, is_full)?;
+    let image = if is_full { Image::Full } else { Image::Basic };
+    let (shown, revision) = api.read_execution(&call, &tenant, &id, image)?;
     Ok(Reply::json(200, &shown)?.etag(revision))
 }
 
@@ -394,7 +399,9 @@ async fn cancel(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let Outcome::Cancelled(did) = done.outcome else {
         return Err(unexpected(&done.outcome));
     };
-    let state = {
+    let state = if done.is_replayed {
+        None
+    } else {
         let reader = api.state(&call);
         let no = tenant_no(&reader, &tenant)?;
         reader.execution(no, &id)?.map(|found| found.state())

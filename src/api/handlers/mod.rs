@@ -103,8 +103,9 @@ fn written_reply<T: Serialize>(done: &Done, shown: &(T, Revision)) -> Result<Rep
         Written::Created => 201,
         _ => 200,
     };
+    let revision = first_written(done, ()).map_or(shown.1, |((), first)| first);
     Ok(Reply::json(status, &shown.0)?
-        .etag(shown.1)
+        .etag(revision)
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::call::Call;
-use crate::convert::queue::{add_counts, queue_out, queue_spec};
+use crate::convert::queue::{add_counts, queue_out, queue_spec, queue_spec_out};
 use crate::cursor::ListQuery;
 use crate::handlers::{deleted_reply, page_of, pauses, precondition, written_reply};
 use crate::issues::Issues;
@@ -123,7 +123,18 @@ fn shown_as(
     first: Option<(QueueSpec, Revision)>,
 ) -> Result<(wire::Queue, Revision), Error> {
     let reader = api.state(call);
-    let no = queue_no(&reader, id)?;
+    let no = match (queue_no(&reader, id), &first) {
+        // It was deleted since.
+        (Err(_), Some((spec, revision))) => {
+            let shown = wire::Queue {
+                queue: Some(id.to_string()),
+                revision: call.told(*revision),
+                ..queue_spec_out(spec)
+            };
+            return Ok((call.rights.shown_queue(shown), *revision));
+        }
+        (no, _) => no?,
+    };
     let mut row = reader
         .queues
         .get(&no)

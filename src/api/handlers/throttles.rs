@@ -138,22 +138,30 @@ fn shown(now: Timestamp, resident: &Resident, scope: &PauseScope) -> wire::Throt
     let spec = row.and_then(|row| row.spec_at(now));
     let (noun, name) = scope.words();
     wire::Throttle {
-        max_leased: spec.and_then(|spec| spec.max_leased),
-        rate: spec.and_then(|spec| spec.rate.as_ref().map(policy::rate_out)),
-        until: spec.and_then(|spec| spec.until.map(Into::into)),
         status: Some(wire::ThrottleStatus {
             scope: noun.to_owned(),
             name,
             ramp_ends_at: row.and_then(|row| Some(row.ramp_at(now)?.until.into())),
         }),
+        ..spec_out(spec.as_ref())
+    }
+}
+
+fn spec_out(spec: Option<&ThrottleSpec>) -> wire::Throttle {
+    wire::Throttle {
+        max_leased: spec.and_then(|spec| spec.max_leased),
+        rate: spec.and_then(|spec| spec.rate.as_ref().map(policy::rate_out)),
+        until: spec.and_then(|spec| spec.until.map(Into::into)),
+        status: None,
     }
 }
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Throttle = call.body()?;
     let (scope, now) = (scope_of(&api, &call)?, api.leader.now());
+    let spec = spec(&body, &scope, now)?;
     let command = AdminCommand::PutThrottle(PutThrottle {
-        spec: spec(&body, &scope, now)?,
+        spec: spec.clone(),
         scope: scope.clone(),
     });
     let purpose = api.purpose(&call, None)?;
@@ -163,7 +171,14 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };
-    Ok(Reply::json(200, &shown(now, &api.state(&call), &scope))?
+    let mut shown = shown(now, &api.state(&call), &scope);
+    if done.is_replayed {
+        shown = wire::Throttle {
+            status: shown.status,
+            ..spec_out(spec.as_ref())
+        };
+    }
+    Ok(Reply::json(200, &shown)?
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))

@@ -3,7 +3,7 @@
 use punctual_base::time::{Millis, Timestamp};
 use serde_json::{Value, json};
 
-use super::whole::Nodes;
+use super::whole::{CLAIM, EXECUTIONS, Nodes, reference};
 use crate::testing::Node;
 
 const SCHEDULE: &str = "/v1/tenants/default/schedules/s";
@@ -142,5 +142,88 @@ async fn a_repeated_put_of_a_queue_or_tenant_has_its_first_answer_after_another_
         let again = node.ask_with("PUT", path, body, &key).await.must(201);
         assert_eq!(again.header("etag"), first.header("etag"));
         assert_eq!(again.body, first.body);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_submission_has_its_first_answer_however_the_work_went() {
+    let nodes = Nodes::two(414).await;
+    let body = json!({"kind": "a", "queue": "q", "retry": {"initial_backoff": "1s"}});
+    let submit = || nodes.keyed(1, "POST", EXECUTIONS, &body, Some("K"));
+    let first = submit().await.must(201);
+    let is_the_same = async |when: &str| {
+        nodes.cluster.pass(2_000).await;
+        let again = submit().await.must(201);
+        assert_eq!(again.body, first.body, "{when}");
+        assert_eq!(again.header("etag"), first.header("etag"), "{when}");
+    };
+    let mut lease = reference(&nodes.claim(0, "w", 1, 5_000).await[0]);
+    is_the_same("leased").await;
+    lease["error"] = json!({"type": "T", "message": "m"});
+    nodes.say("w", "fail", &[lease]).await;
+    is_the_same("failed once").await;
+    let lease = reference(&nodes.claim(0, "w", 1, 5_000).await[0]);
+    let id = first.body["execution_id"].as_str().expect("an id");
+    let (target, nothing) = (format!("{EXECUTIONS}/{id}:cancel"), json!({}));
+    let cancel = || nodes.keyed(0, "POST", &target, &nothing, Some("K"));
+    let asked = cancel().await.must(200);
+    nodes.say("w", "complete", &[lease]).await;
+    assert_eq!(cancel().await.must(200).body, asked.body);
+    let again = submit().await.must(201);
+    for member in ["state", "state_since", "attempts", "cancel", "finished_at"] {
+        assert_eq!(again.body[member], first.body[member], "{member}");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_put_shows_what_it_wrote_after_that_was_replaced_or_deleted() {
+    let node = Node::leading();
+    node.ask("PUT", "/v1/queues/q", "{}").await.must(201);
+    let calendar = "/v1/tenants/default/calendars/c";
+    for (path, body, (method, other)) in [
+        ("/v1/queues/gone", r#"{"max_leased":1}"#, ("DELETE", "")),
+        ("/v1/queues/q/brake", "{}", ("PUT", r#"{"mode":"off"}"#)),
+        (
+            "/v1/queues/q/throttle",
+            r#"{"max_leased":1}"#,
+            ("PUT", "{}"),
+        ),
+        (
+            calendar,
+            r#"{"exclude_dates":["2099-01-01"]}"#,
+            ("PUT", r#"{"exclude_dates":["2099-01-02"]}"#),
+        ),
+    ] {
+        let key = [("idempotency-key", "k")];
+        let mut first = node.ask_with("PUT", path, body, &key).await;
+        assert!(first.status < 300, "{path}: {}", first.body);
+        assert!(node.ask(method, path, other).await.status < 300, "{path}");
+        let mut again = node
+            .ask_with("PUT", path, body, &key)
+            .await
+            .must(first.status);
+        if !path.ends_with("throttle") {
+            assert_eq!(again.header("etag"), first.header("etag"), "{path}");
+        }
+        (first.body["status"], again.body["status"]) = (Value::Null, Value::Null);
+        assert_eq!(again.body, first.body, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_for_more_hosts_than_the_leader_tells_apart_holds_up_none_of_them() {
+    let nodes = Nodes::two(415).await;
+    let one = |n: usize| json!({"execution_id": format!("e{n:05}"), "kind": "a", "queue": "q", "requires": {"host": n.to_string()}});
+    for items in (0..10_500).map(one).collect::<Vec<_>>().chunks(500) {
+        let target = format!("POST {EXECUTIONS}:batch");
+        nodes.good(&target, &json!({"items": items})).await;
+    }
+    for (leader, host) in [(0, 10_499), (1, 10_498)] {
+        let body =
+            json!({"worker_id": "w", "wait_ms": 1_000, "labels": {"host": host.to_string()}});
+        let answer = nodes.ask(leader, "POST", CLAIM, &body).await.must(200);
+        assert_eq!(answer.body["leases"][0]["execution_id"], format!("e{host}"));
+        nodes.cluster.elect(1 - leader as u64);
+        nodes.cluster.leader().await;
     }
 }
