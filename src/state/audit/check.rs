@@ -52,7 +52,7 @@ struct Walk<'a> {
     bytes: usize,
 }
 
-/// The next page of the audit log of `view`, whose last entry is `token`. `None`: `position` is none of ours, or what it leads to
+/// The next page of the audit log of `view`, whose last entry is `token`. `None`: `position` is an invalid one, or what it leads to
 /// was pruned meanwhile. Blocks on the disk.
 #[must_use]
 pub fn check(

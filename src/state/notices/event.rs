@@ -239,7 +239,7 @@ fn error(done: &FinalExecution) -> String {
     first.chars().take(ERROR_MAX).collect()
 }
 
-/// An instant as people write it, without milliseconds that are none.
+/// An instant as people write it, without milliseconds if they are zero.
 fn readable(at: Timestamp) -> String {
     at.to_string().replace(".000Z", "Z")
 }
