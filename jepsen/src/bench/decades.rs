@@ -7,14 +7,15 @@ use tokio::time::sleep;
 
 use crate::bench::crowds::{every_second, hold, renew};
 use crate::bench::drain::drain;
-use crate::bench::load::submit_batches;
+use crate::bench::load::{post, submit_batches};
 use crate::bench::resting::rule;
-use crate::bench::workloads::{BATCHED, Meter, put_schedules};
+use crate::bench::workloads::{BATCHED, Meter, delete_schedules, put_schedules};
 use crate::cluster::Cluster;
 use crate::wait;
 
 const LONG: Duration = Duration::from_secs(1_800);
 const SAMPLE: usize = 10_000;
+const TURNS: usize = 3;
 /// Field, words and colour.
 const SERIES: [(&str, &str, &str); 3] = [
     ("fire_us", "fire, grant, complete", "#b45309"),
@@ -22,11 +23,36 @@ const SERIES: [(&str, &str, &str); 3] = [
     ("renew_us", "renew", "#047857"),
 ];
 
-/// The costs beside `size` resting schedules and as many finished executions.
+/// The costs on each cluster, beside so many resting schedules and as many finished executions. The clusters take turns, and each
+/// figure is a median: a machine that changes its speed must not look like growth.
 ///
 /// # Errors
 /// The first failed call.
-pub async fn beside(cluster: &Cluster, size: usize) -> Result<(String, Value), String> {
+pub async fn beside(clusters: &[(Cluster, usize)]) -> Result<Vec<(String, Value)>, String> {
+    for (cluster, size) in clusters {
+        fill(cluster, *size).await?;
+    }
+    let mut samples = vec![Vec::new(); clusters.len()];
+    for _ in 0..TURNS {
+        for ((cluster, _), of_one) in clusters.iter().zip(&mut samples) {
+            of_one.push(sample(cluster).await?);
+        }
+    }
+    let line = |((_, size), mut of_one): (&(Cluster, usize), Vec<[f64; 3]>)| {
+        let mut figures = json!({"size": size});
+        for (i, (field, ..)) in SERIES.into_iter().enumerate() {
+            of_one.sort_by(|a, b| a[i].total_cmp(&b[i]));
+            figures[field] = json!(of_one[TURNS / 2][i]);
+        }
+        (
+            format!("W15 beside {size} resting and {size} finished"),
+            figures,
+        )
+    };
+    Ok(clusters.iter().zip(samples).map(line).collect())
+}
+
+async fn fill(cluster: &Cluster, size: usize) -> Result<(), String> {
     let api = cluster.api()?;
     put_schedules(&api, "resting", size, rule).await?;
     submit_batches(&api, "finished", size, |_| None).await?;
@@ -40,8 +66,14 @@ pub async fn beside(cluster: &Cluster, size: usize) -> Result<(String, Value), S
             (cluster.usage().cpu_ms - before < 100).then_some(())
         },
     )
-    .await?;
-    let cost = |figures: Value| figures["server_cpu_us_per_item"].clone();
+    .await
+    .map(drop)
+}
+
+/// In the order of [`SERIES`].
+async fn sample(cluster: &Cluster) -> Result<[f64; 3], String> {
+    let api = cluster.api()?;
+    let cost = |figures: Value| figures["server_cpu_us_per_item"].as_f64().unwrap_or(0.0);
 
     submit_batches(&api, "held", 100, |_| None).await?;
     let held = hold(&api, "held", 0, 100).await?;
@@ -50,6 +82,7 @@ pub async fn beside(cluster: &Cluster, size: usize) -> Result<(String, Value), S
         renew(&api, &held).await?;
     }
     let renew_us = cost(meter.figures(SAMPLE * 5));
+    post(&api, "/v1/leases:complete", &held).await?;
 
     submit_batches(&api, "sample", SAMPLE, |_| None).await?;
     let meter = Meter::start(cluster);
@@ -57,12 +90,8 @@ pub async fn beside(cluster: &Cluster, size: usize) -> Result<(String, Value), S
     let grant_us = cost(meter.figures(SAMPLE));
 
     let fire_us = cost(every_second(cluster, 1_000, SAMPLE / 1_000).await?.1);
-    let figures =
-        json!({"size": size, "fire_us": fire_us, "grant_us": grant_us, "renew_us": renew_us});
-    Ok((
-        format!("W15 beside {size} resting and {size} finished"),
-        figures,
-    ))
+    delete_schedules(&api, "w12", 1_000).await?;
+    Ok([fire_us, grant_us, renew_us])
 }
 
 /// SVG of the figures of five sizes, a decade apart.

@@ -280,7 +280,7 @@ pub async fn put_schedules(
     .await
 }
 
-async fn delete_schedules(api: &Api, prefix: &str, count: usize) -> Result<(), String> {
+pub(super) async fn delete_schedules(api: &Api, prefix: &str, count: usize) -> Result<(), String> {
     let (api, prefix) = (api.clone(), prefix.to_owned());
     spread(count, 32, move |i| {
         let (api, path) = (

@@ -83,6 +83,7 @@ pub(super) fn summary(facts: &Facts, rows: &[Row]) -> Value {
         .collect();
     json!({
         "command": facts.setting["command"], "verdict": check::verdict(rows).name(), "failed": failed,
+        "network": facts.setting["network"],
         "seconds": facts.ok("healed").map(|note| (note.end - note.value.int("since")) / MS / 1000).sum::<i64>(),
         "installed": faults.values().sum::<usize>(), "faults": faults, "elections": facts.elections(),
         "calls": facts.of_clients().count(),
@@ -161,7 +162,9 @@ async fn launch(words: String, dir: PathBuf) -> Fallible<Value> {
     let summary = summary.unwrap_or_else(
         || json!({"command": format!("scripts/chaos {words}"), "verdict": "unknown"}),
     );
-    eprintln!("{:<8} {}", summary.text("verdict"), summary.text("command"));
+    let [verdict, command, network] =
+        ["verdict", "command", "network"].map(|field| summary.text(field));
+    eprintln!("{verdict:<8} {command}  # {network}");
     if !ended.status.success() {
         eprintln!(
             "{}",
