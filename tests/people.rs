@@ -246,8 +246,8 @@ fn the_commands_for_when_things_go_wrong_work() {
     let node = Node::start();
     node.shell(
         "punctual schedule put billing --every 1d --queue billing; punctual queue put mail
-         for id in dead other more; do punctual execution submit --id $id --queue mail; done
-         punctual execution submit --id later --delay 1d
+         for id in dead other more; do punctual execution submit --id $id --kind k --queue mail; done
+         punctual execution submit --id later --kind k --delay 1d
          punctual worker --queue mail -- sh -c 'exit 65' >/dev/null 2>&1 &
          trap \"kill $!\" EXIT
          for id in dead other more; do until punctual execution get $id | grep -q dead_lettered; do sleep 0.1; done; done",

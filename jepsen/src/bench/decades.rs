@@ -23,14 +23,21 @@ const SERIES: [(&str, &str, &str); 3] = [
     ("renew_us", "renew", "#047857"),
 ];
 
-/// The costs on each cluster, beside so many resting schedules and as many finished executions. The clusters take turns, and each
+/// The costs beside 100 to a million (by `scale`) resting schedules and as many finished executions. The sizes take turns, and each
 /// figure is a median: a machine that changes its speed must not look like growth.
 ///
 /// # Errors
 /// The first failed call.
-pub async fn beside(clusters: &[(Cluster, usize)]) -> Result<Vec<(String, Value)>, String> {
-    for (cluster, size) in clusters {
-        fill(cluster, *size).await?;
+pub async fn beside(
+    nodes: usize,
+    settings: &str,
+    scale: usize,
+) -> Result<Vec<(String, Value)>, String> {
+    let mut clusters = Vec::new();
+    for size in [100, 1_000, 10_000, 100_000, 1_000_000].map(|size| size / scale) {
+        let cluster = Cluster::start(nodes, settings).await?;
+        fill(&cluster, size).await?;
+        clusters.push((cluster, size));
     }
     let mut samples = vec![Vec::new(); clusters.len()];
     for _ in 0..TURNS {

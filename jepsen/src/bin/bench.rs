@@ -176,14 +176,8 @@ async fn measure(
         }
         "w14" => print(crowds::renewals(&fresh().await?, 10_000 / scale).await?),
         "w15" => {
-            let mut clusters = Vec::new();
-            for size in [100, 1_000, 10_000, 100_000, 1_000_000] {
-                clusters.push((fresh().await?, size / scale));
-            }
-            decades::beside(&clusters)
-                .await?
-                .into_iter()
-                .for_each(print);
+            let lines = decades::beside(options.nodes, &settings, scale).await?;
+            lines.into_iter().for_each(print);
         }
         "w16" => print(disturbed::windows(1_000_000 / scale, &settings).await?),
         "w17" => print(disturbed::full_load(60 / scale, &settings).await?),
