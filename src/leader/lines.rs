@@ -186,8 +186,8 @@ impl Line {
             self.note(|notes| notes.offered.push(offer));
             // It may have been made for this one.
             self.change(&class, |_| ());
-            if self.heads.is_empty() {
-                self.want_more(None);
+            if self.heads.is_empty() && !self.has_room() {
+                self.search(None, None);
             }
         }
     }

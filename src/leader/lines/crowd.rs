@@ -16,7 +16,8 @@ const SEARCHES_OF_PAGE: usize = 64;
 /// Bounds of a line.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// Classes that come in by their place in the line; as many more may come in by searches. Also the searches that are remembered.
+    /// Classes that come in by their place in the line; as many more may come in by searches. Also the searches that are remembered:
+    /// while more different filters than that wait, the line is read again and again, a page at a time.
     pub(super) classes: usize,
     /// Classes that one search lets in from one page.
     pub(super) found: usize,
@@ -37,11 +38,17 @@ pub(super) struct Search {
     /// `None`: whatever some worker could take.
     filter: Option<Filter>,
     held: BTreeSet<Kind>,
+    /// Its worker waits for work that is kept for others already, and needs no more of that.
+    is_kept_waiting: bool,
 }
 
 impl Search {
     fn admits(&self, class: &Class) -> bool {
-        let takes = |filter: &Filter| filter.admits(&class.kind, &class.requires);
+        let takes = |filter: &Filter| {
+            let mut kept = class.prefers.iter().filter(|_| self.is_kept_waiting);
+            filter.admits(&class.kind, &class.requires)
+                && kept.all(|to| filter.admits(&class.kind, &to.labels))
+        };
         self.filter.as_ref().is_none_or(takes) && !self.held.contains(&class.kind)
     }
 }
@@ -87,6 +94,7 @@ impl Line {
         let search = Search {
             filter: filter.cloned(),
             held: kinds.collect(),
+            is_kept_waiting: before.is_none() && filter.is_some_and(|f| self.opens_at(f).is_some()),
         };
         let edge = self.edge_of(&search);
         if !is_known(&edge) && self.asking.len() < SEARCHES_OF_PAGE {

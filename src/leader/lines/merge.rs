@@ -48,13 +48,12 @@ impl Line {
             outside: None,
             brought: 0,
         };
+        // A split may empty a class, which is then forgotten: that must not happen after the page has left items of it out.
+        for offer in page.items.iter().filter(|offer| offer.is_limited) {
+            let _split = self.class_for(offer.order.0, &offer.value, true);
+        }
         merge.walks = self.begin_walks(|edge| merge.has_inside(edge));
         for offer in page.items {
-            if merge.outside.is_some() && self.has_room() {
-                // A class made now would miss its items that were left out.
-                merge.to = Edge::At(offer.order, false);
-                break;
-            }
             self.merge_item(offer, &mut merge);
         }
         self.move_edges(&mut merge);

@@ -347,6 +347,29 @@ fn a_key_is_told_apart_from_the_time_on_when_it_holds_something() {
     assert_eq!(head(&line), Some(0));
 }
 
+#[test]
+fn a_key_that_gets_its_limit_between_two_pages_loses_no_other_work() {
+    let (mut line, mut stored) = (Line::unread(), Stored::default());
+    let full = ROOM as u64;
+    stored
+        .0
+        .extend((0..full + 2).map(|n| (order(n), keyed("a", "k"))));
+    stored.0.insert(order(full), value("a"));
+    let wanted = line.begin_page().expect("it wants one");
+    let mut page = stored.read(&Wanted {
+        rows: ROOM,
+        ..wanted
+    });
+    page.items
+        .iter_mut()
+        .for_each(|item| item.is_limited = false);
+    line.end_page(page);
+    line.look_deeper(&takes("b"));
+    read_all(&mut line, &stored);
+    line.hold(HeldBy::Key("k".into()), 4, &keyed("a", "k"));
+    assert_eq!(sought(&mut line, &stored, &takes("a")).0, Some(full));
+}
+
 #[derive(Clone, Debug)]
 enum Op {
     Offer(u64),

@@ -107,6 +107,29 @@ fn an_item_without_room_is_not_passed_by_a_page_that_is_older() {
     assert_eq!(sought(&mut line, &stored, &host("7")).0, Some(7));
 }
 
+#[test]
+fn work_that_is_kept_for_others_is_passed_by_once() {
+    let (mut line, mut stored) = (small(10, 4, Line::empty()), Stored::default());
+    for n in 0..100 {
+        let (labels, wait) = (on_host("a", n).requires, Millis(60_000));
+        let prefers = Some(Box::new(Preference { labels, wait }));
+        put(
+            &mut line,
+            &mut stored,
+            n,
+            LineValue {
+                prefers,
+                ..value("a")
+            },
+        );
+    }
+    put(&mut line, &mut stored, 100, value("a"));
+    assert_eq!(
+        sought(&mut line, &stored, &Filter::default()),
+        (Some(100), 91)
+    );
+}
+
 /// Three kinds for six hosts, and a key whose limit is told to every second item.
 fn mixed(n: u64) -> Offer {
     let value = LineValue {
