@@ -20,15 +20,9 @@ pub async fn put_ticks(api: &Api, count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Seconds of an instant as the API writes it. Days count from the month's first: tests last minutes.
+/// Seconds since 1970 of an instant as the API writes it.
 fn seconds(nominal: &str) -> i64 {
-    let part = |from: usize| {
-        nominal
-            .get(from..from + 2)
-            .and_then(|p| p.parse::<i64>().ok())
-            .unwrap_or(0)
-    };
-    part(8) * 86_400 + part(11) * 3_600 + part(14) * 60 + part(17)
+    nominal.parse().map_or(0, jiff::Timestamp::as_second)
 }
 
 /// Whether the nominal times of all `schedules` are consecutive seconds, each with one execution that was completed once,

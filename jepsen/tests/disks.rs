@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use jepsen::cluster::{Cluster, binary};
 use jepsen::http::Api;
-use jepsen::observe::{EXECUTIONS, submit};
+use jepsen::observe::{EXECUTIONS, agree, submit};
 use jepsen::wait::{self, WIDE};
 use reqwest::Method;
 use serde_json::json;
@@ -76,6 +76,7 @@ async fn an_old_copy_of_a_data_directory_is_refused_before_it_takes_part() {
     cluster.spawn(restored).expect("a process");
     cluster.ready(WIDE).await.expect("ready");
     write(&api, "after", 50).await;
+    agree(&api, &[0, 1, 2], WIDE).await.expect("all have it");
 
     cluster.kill(restored);
     fs::remove_dir_all(&data).expect("removed");

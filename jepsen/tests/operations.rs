@@ -44,7 +44,8 @@ fn free_tens() -> [String; 2] {
         |tens: &u16| (1..=3).all(|n| TcpListener::bind(("127.0.0.1", tens * 10 + n)).is_ok());
     // Below the ports that systems give out by themselves.
     let begin = u16::try_from(std::process::id() % 1_000).expect("small") + 2_000;
-    let mut free = (begin..3_200).filter(is_free);
+    // The page's second number is replaced after the first.
+    let mut free = (begin..3_200).filter(|tens| *tens != 2_717).filter(is_free);
     [(); 2].map(|()| free.next().expect("free ports").to_string())
 }
 

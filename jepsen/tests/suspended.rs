@@ -11,7 +11,7 @@ use std::time::Duration;
 use jepsen::cluster::Cluster;
 use jepsen::history::{each_second_once, leased_to_one, put_ticks};
 use jepsen::http::Api;
-use jepsen::observe::{SCHEDULES, claim, complete, put_schedule, report, submit};
+use jepsen::observe::{SCHEDULES, claim, complete, figure, put_schedule, report, submit};
 use jepsen::wait::{self, WIDE};
 use jepsen::watcher::Watchers;
 use reqwest::Method;
@@ -70,11 +70,9 @@ async fn ask_and_wake(cluster: &Cluster, old: usize, stale: &Value) {
 }
 
 async fn follows(cluster: &Cluster, old: usize, new: usize) {
-    let knows = || async {
-        let itself = cluster.leader_of(&[old], Duration::ZERO).await;
-        let named = cluster.leader_of(&[old, new], Duration::ZERO).await;
-        (itself.is_err() && named == Ok(new)).then_some(())
-    };
+    let api = cluster.api().expect("a client");
+    let knows =
+        || async { (figure(&api, old, "leader").await == Some(cluster.id(new))).then_some(()) };
     let ((), took) = wait::until("the old leader to follow", FAILOVER, knows)
         .await
         .expect("following");

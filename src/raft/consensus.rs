@@ -135,14 +135,21 @@ pub(super) async fn check_majority<R: NodeRuntime>(
     shared: &Shared<R>,
     voters: &BTreeMap<u64, NodeAddress>,
 ) -> Result<(), MembershipError> {
-    let asked = voters.iter().map(|(id, address)| async move {
-        let answers = *id == shared.id || clocks::ask(shared, *id, address).await.is_some();
+    let ask = |(&id, address)| async move {
+        let answers = id == shared.id || clocks::ask(shared, id, address).await.is_some();
         (!answers).then(|| id.to_string())
-    });
-    let silent = futures::future::join_all(asked).await;
-    let silent: Vec<String> = silent.into_iter().flatten().collect();
-    if voters.len() > 2 * silent.len() {
-        return Ok(());
+    };
+    let mut silent = Vec::new();
+    // A link to a node that was down pauses between tries: a node that is back is heard only after that pause.
+    for pause in [None, Some(crate::net::PAUSE_MAX)] {
+        if let Some(pause) = pause {
+            tokio::time::sleep(pause).await;
+        }
+        let asked = futures::future::join_all(voters.iter().map(ask)).await;
+        silent = asked.into_iter().flatten().collect();
+        if voters.len() > 2 * silent.len() {
+            return Ok(());
+        }
     }
     Err(MembershipError::Refused(format!(
         "{} of {} voters would not answer (node {}), and the cluster could decide nothing any more: start them again, \

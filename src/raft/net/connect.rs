@@ -31,7 +31,7 @@ const CONNECT: Duration = Duration::from_secs(1);
 const PROBES: [u64; 7] = [1, 2, 4, 8, 16, 32, 64];
 /// First and longest pause after a failed connection, during which calls fail at once.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// See the module. Clones share the connections.
 #[derive(Clone)]

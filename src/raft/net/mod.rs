@@ -37,6 +37,7 @@ mod presence;
 mod secret;
 mod stream;
 
+pub(crate) use connect::PAUSE_MAX;
 pub use connect::TcpTransport;
 pub use listen::{CONNECTIONS_MAX, ListenParts, listen};
 pub use presence::{OnRefused, Presence, Refusal, Refusals, Standing, introduce};

@@ -457,8 +457,11 @@ async fn a_removal_that_would_leave_no_majority_is_refused() -> Result<(), Fault
     assert!(!leading.status().members.joint);
     cluster.write(5).await?;
     let leading = cluster.node(cluster.leader().await?)?;
-    assert_eq!(leading.remove(dead).await, Ok(()));
+    // The leader's link to it still pauses.
+    cluster.restart(dead).await?;
+    let leading = cluster.node(leader)?;
     assert_eq!(leading.remove(living).await, Ok(()));
+    assert_eq!(leading.remove(dead).await, Ok(()));
     cluster.write(5).await
 }
 
