@@ -161,7 +161,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (scope, now) = (scope_of(&api, &call)?, api.leader.now());
     let spec = spec(&body, &scope, now)?;
     let command = AdminCommand::PutThrottle(PutThrottle {
-        spec: spec.clone(),
+        spec,
         scope: scope.clone(),
     });
     let purpose = api.purpose(&call, None)?;

@@ -456,7 +456,6 @@ async fn a_removal_that_would_leave_no_majority_is_refused() -> Result<(), Fault
     );
     assert!(!leading.status().members.joint);
     cluster.write(5).await?;
-    let leading = cluster.node(cluster.leader().await?)?;
     // The leader's link to it still pauses.
     cluster.restart(dead).await?;
     let leading = cluster.node(leader)?;
