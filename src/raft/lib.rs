@@ -59,6 +59,7 @@ mod settings;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod transfers;
 mod transport;
 mod types;
 mod upkeep;

@@ -33,6 +33,7 @@ use super::reach::Reach;
 use super::runtime::NodeRuntime;
 use super::settings::RaftSettings;
 use super::stop::Stop;
+use super::transfers::Transfers;
 use super::transport::{Lane, PeerError, PeerTransport};
 use super::types::{
     RaftVoteOf, Types, encode_members, from_position, from_vote, to_position, to_record, to_vote,
@@ -62,6 +63,7 @@ pub(super) struct Network<R> {
     reach: Arc<Reach>,
     stop: Stop,
     beating: Arc<()>,
+    pub(super) transfers: Arc<Transfers>,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -77,6 +79,7 @@ impl<R> Network<R> {
             reach: Arc::default(),
             stop,
             beating: Arc::default(),
+            transfers: Arc::default(),
             runtime: PhantomData,
         }
     }
@@ -94,6 +97,7 @@ impl<R> Network<R> {
             settings: self.settings.clone(),
             reach: Arc::clone(&self.reach),
             stop: self.stop.clone(),
+            transfers: Arc::clone(&self.transfers),
             _beating: matches!(lane, Lane::Control).then(|| Arc::clone(&self.beating)),
             runtime: PhantomData,
         }
@@ -125,6 +129,7 @@ pub(super) struct Client<R> {
     settings: RaftSettings,
     reach: Arc<Reach>,
     stop: Stop,
+    transfers: Arc<Transfers>,
     _beating: Option<Arc<()>>,
     runtime: PhantomData<fn() -> R>,
 }
@@ -218,6 +223,9 @@ impl<R: NodeRuntime> Client<R> {
         // Checking takes as long as reading everything: not for a node that is away.
         let greeted = self.transport.greet(self.to, &self.address, idle);
         greeted.await.map_err(|e| failure(&e))?;
+        let index = snapshot.meta.last_log_id.as_ref().map_or(0, |id| id.index);
+        let bytes = checkpoint.files().iter().map(|file| file.len).sum();
+        self.transfers.begin(self.to, index, bytes);
         self.readable(R::blocking(|| checkpoint.verify()))?;
         let members = &snapshot.meta.last_membership;
         let begin = Request::SnapshotBegin {
@@ -335,6 +343,8 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
         // Polled in this order: a cancelled transfer must not be kept alive by a slow piece.
         let sending = R::select2(cancel, self.send_image(vote, snapshot)).await;
+        let is_installed = matches!(sending, openraft::async_runtime::Select2::Second(Ok(_)));
+        self.transfers.end(self.to, is_installed);
         match sending {
             openraft::async_runtime::Select2::First(closed) => Err(StreamingError::Closed(closed)),
             openraft::async_runtime::Select2::Second(Ok(vote)) => Ok(SnapshotResponse { vote }),

@@ -80,6 +80,7 @@ pub(super) struct Shared<R: NodeRuntime> {
     pub(super) heard: Mutex<Option<(u64, tokio::time::Instant)>>,
     /// What upkeep has seen last, for operators.
     pub(super) sizes: super::upkeep::Sizes,
+    pub(super) transfers: Arc<super::transfers::Transfers>,
     recovered: AtomicBool,
     installs: AtomicU64,
 }
@@ -151,6 +152,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             stop.clone(),
             network.heartbeats(),
         );
+        let transfers = Arc::clone(&network.transfers);
         let machine = MachineAdapter::new(Arc::clone(&parts.machine));
         let raft = RaftOf::<R>::new(parts.id, config, network, log, machine)
             .await
@@ -171,6 +173,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             clocks: super::clocks::Clocks::default(),
             heard: Mutex::new(None),
             sizes: super::upkeep::Sizes::default(),
+            transfers,
             recovered: AtomicBool::new(false),
             installs: AtomicU64::new(0),
         });

@@ -4,7 +4,7 @@
 //! Callers: [`super::node`](super).
 //! Invariants:
 //! 1. The log is purged only below what is durable in the state store **and** held in the kept snapshot.
-//! 2. At least [`RaftSettings::log_tail_bytes`](super::RaftSettings) of log stay.
+//! 2. At least [`RaftSettings::log_tail_bytes`](super::RaftSettings) of log stay, and [what a node needs that gets a snapshot](super::transfers).
 //! 3. A change of members that its leader could not finish is finished by the next one.
 
 use std::sync::Arc;
@@ -172,7 +172,12 @@ pub(super) async fn purge<R: NodeRuntime>(shared: &Shared<R>, tail: u64) -> Resu
     let (Some(image), Some(last)) = (status.snapshot, status.last_log) else {
         return Ok(());
     };
+    let after = |index| bytes_between(shared, Some(index), last);
+    let needed = shared
+        .transfers
+        .needed_after(&status.replicated, tail, after)?;
     let bound = image.min(shared.machine.durable_index());
+    let bound = needed.map_or(bound, |needed| needed.min(bound));
     let first = shared
         .log
         .status()?
