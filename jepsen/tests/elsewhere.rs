@@ -22,6 +22,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 const SCHEDULES: &str = "/v1/tenants/default/schedules";
+/// Tenants that each submit one execution a second while the herd fires.
+const OTHERS: u64 = 50;
 
 /// A call that is repeated until it has an answer, which must be a good one.
 async fn good(api: &Api, method: Method, path: &str, body: Option<&Value>) -> Value {
@@ -171,6 +173,10 @@ async fn herd(api: &Api, at: u64) {
     for tenant in 0..200 {
         of_tenant(tenant).await;
     }
+    for tenant in 0..OTHERS {
+        let path = format!("/v1/tenants/other{tenant}");
+        good(api, Method::PUT, &path, Some(&json!({}))).await;
+    }
 }
 
 /// Claims and completes until `is_done`; a claim that is lost comes again under its request id.
@@ -220,7 +226,8 @@ async fn twenty_thousand_schedules_of_two_hundred_tenants_fire_in_one_second_bes
                 json!({"execution_id": format!("once-{n}"), "kind": "once", "queue": "herd"}),
                 Instant::now(),
             );
-            good(&api, Method::POST, EXECUTIONS, Some(&body)).await;
+            let path = format!("/v1/tenants/other{}/executions", n % OTHERS);
+            good(&api, Method::POST, &path, Some(&body)).await;
             u64::try_from(began.elapsed().as_millis()).expect("short")
         };
         let calls = join_all((0..250).map(submit)).await;
