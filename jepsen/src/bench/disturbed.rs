@@ -39,7 +39,7 @@ pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), St
     let settings = format!("{settings}\n[snapshot]\nlog_tail_bytes = \"1MiB\"\n");
     let mut cluster = Cluster::start(3, &settings).await?;
     let (api, mut figures) = (cluster.api()?, json!({"nodes": 3}));
-    bury(&api, count).await?;
+    bury(&api, "dead", count).await?;
     let mut killed = 0;
     for window in WINDOWS {
         if window == "snapshot install" {
@@ -99,13 +99,13 @@ async fn install(cluster: &mut Cluster, api: &Api, node: usize) -> Result<(), St
 }
 
 /// Makes `count` dead letters.
-async fn bury(api: &Api, count: usize) -> Result<(), String> {
-    submit_batches(api, "dead", count, |_| None).await?;
+pub(super) async fn bury(api: &Api, queue: &'static str, count: usize) -> Result<(), String> {
+    submit_batches(api, queue, count, |_| None).await?;
     let api = api.clone();
     spread(count / 100, 8, move |i| {
         let api = api.clone();
         async move {
-            let mut held = super::crowds::hold(&api, "dead", i % 64, 100).await?;
+            let mut held = super::crowds::hold(&api, queue, i % 64, 100).await?;
             for lease in held["leases"].as_array_mut().into_iter().flatten() {
                 lease["error"] = json!({"type": "Bench", "message": "as ordered"});
                 lease["retryable"] = json!(false);

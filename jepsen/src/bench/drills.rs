@@ -236,21 +236,25 @@ pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
     Ok(("W9 snapshot to an empty node".into(), figures))
 }
 
-/// W10: `count` executions are cancelled by operations. The first is aborted after it has run beside steady work; the second
+/// W10: `count` executions are cancelled, or as many dead letters replayed, by operations. The first is aborted after it has run beside steady work; the second
 /// does the rest, and loses its leader.
 ///
 /// # Errors
 /// The first failed call, counts that do not add up, or a doubled lateness of the other work.
-pub async fn bulk(count: usize) -> Result<(String, Value), String> {
+pub async fn bulk(action: &str, count: usize) -> Result<(String, Value), String> {
     /// The highest rate that an operation may have.
     const PACED: u32 = 1_000;
     let mut cluster = Cluster::start(3, "").await?;
     let (api, due) = (cluster.api()?, wall_ms() + FAR_MS);
-    submit_batches(&api, "bulk", count, move |_| Some(due)).await?;
+    if action == "replay" {
+        super::disturbed::bury(&api, "bulk", count).await?;
+    } else {
+        submit_batches(&api, "bulk", count, move |_| Some(due)).await?;
+    }
     sleep(Duration::from_secs(10)).await;
     let quiet = steady(&cluster, 200, 20).await?.1;
     let begin = async || {
-        let body = json!({"action": "cancel", "filter": {"queue": "bulk"}, "rate": PACED});
+        let body = json!({"action": action, "filter": {"queue": "bulk"}, "rate": PACED});
         let begun = post(&api, "/v1/operations", &body).await?;
         Ok::<_, String>(format!(
             "/v1/operations/{}",
@@ -275,12 +279,12 @@ pub async fn bulk(count: usize) -> Result<(String, Value), String> {
         .filter_map(|it| it["done"].as_u64())
         .sum();
     if usize::try_from(done) != Ok(count) {
-        return Err(format!("{done} of {count} were cancelled: {ended}"));
+        return Err(format!("{done} of {count} were done: {ended}"));
     }
     not_doubled(&quiet["lateness_ms"], &beside["lateness_ms"])?;
     let figures = json!({
         "nodes": 3, "rate": PACED, "done_before_abort": aborted["done"], "rest_ms": millis(began.elapsed()),
         "lateness_quiet_ms": quiet["lateness_ms"], "lateness_beside_ms": beside["lateness_ms"],
     });
-    Ok((format!("W10 {count} cancelled in bulk"), figures))
+    Ok((format!("W10 {action} of {count} in bulk"), figures))
 }

@@ -26,7 +26,7 @@ struct Options {
     #[arg(long, default_value_t = 1)]
     nodes: usize,
     /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15;
-    /// disturbances w16; an hour of full load w17; replan.
+    /// disturbances w16; an hour of full load w17; replan; replay (w10 with dead letters).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -162,7 +162,8 @@ async fn measure(
         "replan" => print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?),
         "w8" => print(drills::rolling_restart(10 / scale).await?),
         "w9" => print(drills::snapshot(5_000_000_000 / scale as u64).await?),
-        "w10" => print(drills::bulk(1_000_000 / scale).await?),
+        "w10" => print(drills::bulk("cancel", 1_000_000 / scale).await?),
+        "replay" => print(drills::bulk("replay", 1_000_000 / scale).await?),
         "w11" => print(pages::pages(&fresh().await?, 1_000_000 / scale).await?),
         "w12" => {
             for count in [1_000, 200] {
