@@ -70,6 +70,8 @@ pub async fn windows(count: usize, settings: &str) -> Result<(String, Value), St
                     let body =
                         json!({"action": "replay", "filter": {"queue": "dead"}, "rate": 1_000});
                     post(&api, "/v1/operations", &body).await?;
+                    // Without workers it would wait after its first thousand.
+                    drain(&api, "dead", 1_000 * WINDOW_S, BATCHED, LONG).await?;
                 }
                 _ => {}
             }

@@ -8,9 +8,10 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::bench::drain::drain;
 use crate::bench::load::{noise, post, spread, submit_batches, wall_ms};
 use crate::bench::report::{millis, not_doubled, percentiles};
-use crate::bench::workloads::{put_schedules, steady};
+use crate::bench::workloads::{BATCHED, put_schedules, steady};
 use crate::cluster::{Cluster, command};
 use crate::history::each_second_once;
 use crate::http::Api;
@@ -236,23 +237,52 @@ pub async fn snapshot(bytes: u64) -> Result<(String, Value), String> {
     Ok(("W9 snapshot to an empty node".into(), figures))
 }
 
-/// W10: `count` executions are cancelled, or as many dead letters replayed, by operations. The first is aborted after it has run beside steady work; the second
-/// does the rest, and loses its leader.
+/// W10: `count` executions are cancelled by [`operate`].
 ///
 /// # Errors
-/// The first failed call, counts that do not add up, or a doubled lateness of the other work.
-pub async fn bulk(action: &str, count: usize) -> Result<(String, Value), String> {
+/// Those of [`operate`].
+pub async fn cancel(count: usize) -> Result<(String, Value), String> {
+    let mut cluster = Cluster::start(3, "").await?;
+    let due = wall_ms() + FAR_MS;
+    submit_batches(&cluster.api()?, "bulk", count, move |_| Some(due)).await?;
+    operate(&mut cluster, "cancel", count).await
+}
+
+/// W10 with `count` dead letters, and workers for what is replayed: without them an operation waits.
+///
+/// # Errors
+/// Those of [`operate`], or a dead letter that did not run exactly once.
+pub async fn replay(count: usize) -> Result<(String, Value), String> {
+    let mut cluster = Cluster::start(3, "").await?;
+    let api = cluster.api()?;
+    super::disturbed::bury(&api, "bulk", count).await?;
+    let ((name, mut figures), (seen, _)) = tokio::try_join!(
+        operate(&mut cluster, "replay", count),
+        drain(&api, "bulk", count, BATCHED, 2 * LONG)
+    )?;
+    if seen.completed != count {
+        return Err(format!("{} of {count} ran", seen.completed));
+    }
+    figures["repeated"] = json!(seen.repeated);
+    Ok((name, figures))
+}
+
+/// Two operations on the queue `bulk`. The first is aborted after it has run beside steady work; the second does the rest, and
+/// loses its leader.
+///
+/// # Errors
+/// The first failed call, counts that do not add up, an operation that stood still, or a doubled lateness of the other work.
+async fn operate(
+    cluster: &mut Cluster,
+    action: &str,
+    count: usize,
+) -> Result<(String, Value), String> {
     /// The highest rate that an operation may have.
     const PACED: u32 = 1_000;
-    let mut cluster = Cluster::start(3, "").await?;
-    let (api, due) = (cluster.api()?, wall_ms() + FAR_MS);
-    if action == "replay" {
-        super::disturbed::bury(&api, "bulk", count).await?;
-    } else {
-        submit_batches(&api, "bulk", count, move |_| Some(due)).await?;
-    }
+    const BESIDE_S: usize = 20;
+    let api = cluster.api()?;
     sleep(Duration::from_secs(10)).await;
-    let quiet = steady(&cluster, 200, 20).await?.1;
+    let quiet = steady(cluster, 200, BESIDE_S).await?.1;
     let begin = async || {
         let body = json!({"action": action, "filter": {"queue": "bulk"}, "rate": PACED});
         let begun = post(&api, "/v1/operations", &body).await?;
@@ -262,8 +292,12 @@ pub async fn bulk(action: &str, count: usize) -> Result<(String, Value), String>
         ))
     };
     let first = begin().await?;
-    let beside = steady(&cluster, 200, 20).await?.1;
+    let beside = steady(cluster, 200, BESIDE_S).await?.1;
     let aborted = post(&api, &format!("{first}:abort"), &json!({})).await?;
+    if aborted["done"].as_u64() < Some(u64::from(PACED) * BESIDE_S as u64 / 2) {
+        return Err(format!("it did too little to disturb anybody: {aborted}"));
+    }
+    not_doubled(&quiet["lateness_ms"], &beside["lateness_ms"])?;
     let (second, began) = (begin().await?, Instant::now());
     sleep(Duration::from_secs(2)).await;
     let leader = cluster.leader(WIDE).await?;
@@ -281,7 +315,6 @@ pub async fn bulk(action: &str, count: usize) -> Result<(String, Value), String>
     if usize::try_from(done) != Ok(count) {
         return Err(format!("{done} of {count} were done: {ended}"));
     }
-    not_doubled(&quiet["lateness_ms"], &beside["lateness_ms"])?;
     let figures = json!({
         "nodes": 3, "rate": PACED, "done_before_abort": aborted["done"], "rest_ms": millis(began.elapsed()),
         "lateness_quiet_ms": quiet["lateness_ms"], "lateness_beside_ms": beside["lateness_ms"],

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::bench::crowds::every_second;
 use crate::bench::load::wall_ms;
 use crate::bench::report::{millis, per_item};
 use crate::bench::workloads::put_schedules;
@@ -24,7 +25,7 @@ pub(super) fn rule(i: usize) -> Value {
 }
 
 /// Creates `count` schedules that fire next in a month or later, then measures bytes, memory, idle CPU and the restart
-/// of node 1, with its memory after that.
+/// of node 1, with its memory after that; then W12 beside them.
 ///
 /// # Errors
 /// The first failed call.
@@ -32,7 +33,14 @@ pub async fn resting(cluster: &mut Cluster, count: usize) -> Result<(String, Val
     let api = cluster.api()?;
     let before = cluster.usage();
     let started = Instant::now();
-    put_schedules(&api, &format!("w5-{count}"), count, rule).await?;
+    let (part, mut by_tenth) = (count / 10, Vec::new());
+    for tenth in 0..10 {
+        let from = cluster.usage().cpu_ms;
+        let rule = move |i| rule(tenth * part + i);
+        put_schedules(&api, &format!("w5-{tenth}"), part, rule).await?;
+        let cpu_us = cluster.usage().cpu_ms.saturating_sub(from) * 1_000;
+        by_tenth.push(per_item(cpu_us, part as u64));
+    }
     let load_ms = millis(started.elapsed());
     let loaded = cluster.usage();
     // Let flushes and compactions that loading caused come to rest before the idle CPU is read.
@@ -53,15 +61,20 @@ pub async fn resting(cluster: &mut Cluster, count: usize) -> Result<(String, Val
     sleep(IDLE).await;
     let again = cluster.pid(0).map(procfs::usage).unwrap_or_default();
     let cpu_us = loaded.cpu_ms.saturating_sub(before.cpu_ms) * 1_000;
+    let firing = every_second(cluster, 1_000, (count / 10_000).clamp(1, 30))
+        .await?
+        .1;
     let figures = json!({
         "items": items, "load_ms": load_ms, "per_second": items * 1_000 / load_ms.max(1),
         "server_cpu_us_per_item": per_item(cpu_us, items),
+        "server_cpu_us_by_tenth": by_tenth,
         "state_bytes_per_item": per_item(bytes, items),
         "rss_mib_per_node": idle.rss_bytes / size / 1_048_576,
         "idle_cpu_percent_per_node":
             per_item(idle.cpu_ms.saturating_sub(idle_from.cpu_ms) * 100, millis(IDLE) * size),
         "restart_to_ready_ms": restart_ms,
         "rss_mib_after_restart": again.rss_bytes / 1_048_576,
+        "firing_cpu_us_per_item": firing["server_cpu_us_per_item"], "firing_lateness_ms": firing["lateness_ms"],
     });
     Ok((format!("W5 {count} resting schedules"), figures))
 }

@@ -35,6 +35,9 @@ struct Options {
     /// Also the large sizes: 100,000 due at one instant and 5,000,000 resting schedules.
     #[arg(long)]
     full: bool,
+    /// How many schedules w5 loads; each million takes 400 MB of disk.
+    #[arg(long, default_value_t = 500_000)]
+    resting: usize,
     /// More configuration for the nodes, as TOML; not for w8 to w10.
     #[arg(long, default_value = "")]
     settings: String,
@@ -145,7 +148,7 @@ async fn measure(
         }
         "w4" => print(workloads::steady(&fresh().await?, 200, 60 / scale).await?),
         "w5" => {
-            for count in sizes(500_000, 5_000_000) {
+            for count in sizes(options.resting, 5_000_000) {
                 print(resting::resting(&mut fresh().await?, count).await?);
             }
         }
@@ -162,8 +165,8 @@ async fn measure(
         "replan" => print(jepsen::bench::replan::replan(&fresh().await?, 100_000 / scale).await?),
         "w8" => print(drills::rolling_restart(10 / scale).await?),
         "w9" => print(drills::snapshot(5_000_000_000 / scale as u64).await?),
-        "w10" => print(drills::bulk("cancel", 1_000_000 / scale).await?),
-        "replay" => print(drills::bulk("replay", 1_000_000 / scale).await?),
+        "w10" => print(drills::cancel(1_000_000 / scale).await?),
+        "replay" => print(drills::replay(1_000_000 / scale).await?),
         "w11" => print(pages::pages(&fresh().await?, 1_000_000 / scale).await?),
         "w12" => {
             for count in [1_000, 200] {
