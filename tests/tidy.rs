@@ -230,8 +230,20 @@ fn manifests() -> Vec<(String, String)> {
             Some((folder.file_name().to_string_lossy().into_owned(), manifest))
         })
         .collect();
-    assert!(found.len() >= 5, "found only {} layers", found.len());
+    assert!((5..=12).contains(&found.len()), "{} layers", found.len());
     found
+}
+
+/// It decides from its arguments alone, though the crate around it has a store.
+#[test]
+fn desired_state_is_judged_with_nothing_but_the_model() {
+    let is_pure = |path: &str| path.starts_with("src/state/desired") && !is_test_file(path);
+    let mut used = BTreeSet::new();
+    for (_, text) in sources().iter().filter(|(path, _)| is_pure(path)) {
+        used.extend(uses(text, "crate::"));
+        used.extend(uses(text, "punctual_"));
+    }
+    assert_eq!(Vec::from_iter(used), ["base", "desired", "model"]);
 }
 
 #[test]

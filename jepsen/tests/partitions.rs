@@ -257,7 +257,7 @@ async fn a_slow_link_to_one_follower_slows_nobody_and_deposes_nobody() {
         .expect("links")
         .delay(cluster.id(leader), cluster.id(slow), by);
     let direct = Api::new(vec![cluster.url(leader)]).expect("a client");
-    let mut fastest = Duration::MAX;
+    let mut times = Vec::new();
     for i in 0..50 {
         let begun = Instant::now();
         submit(
@@ -266,11 +266,13 @@ async fn a_slow_link_to_one_follower_slows_nobody_and_deposes_nobody() {
         )
         .await
         .expect("a write");
-        fastest = fastest.min(begun.elapsed());
+        times.push(begun.elapsed());
     }
-    eprintln!("writes with one follower {by:?} away, each way: the fastest took {fastest:?}");
+    times.sort_unstable();
+    let median = times[times.len() / 2];
+    eprintln!("writes with one follower {by:?} away, each way: the median is {median:?}");
     assert!(
-        fastest < by,
+        median < 2 * by,
         "the near follower is a majority with the leader"
     );
     assert_eq!(

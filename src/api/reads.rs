@@ -19,10 +19,10 @@ use punctual_base::time::corrections::Corrections;
 use punctual_base::time::duration;
 use punctual_base::width;
 use punctual_calendar::Compiled;
+use punctual_calendar::planner::identity;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
-use punctual_planner::identity;
 use punctual_state::reader::{Found, Reader};
 use punctual_state::resident::Resident;
 use punctual_wire as wire;
@@ -203,7 +203,8 @@ impl Api {
         now: Timestamp,
     ) -> Vec<SkipRecord> {
         let compiled = self.compiled(resident, tenant, (row, status));
-        let lapsed = compiled.map(|c| punctual_planner::lapsed(row, status, &c, now.shown()));
+        let lapsed =
+            compiled.map(|c| punctual_calendar::planner::lapsed(row, status, &c, now.shown()));
         lapsed.unwrap_or_default()
     }
 

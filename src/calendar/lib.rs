@@ -2,12 +2,13 @@
 //!
 //! Purpose: answer "which instants does this rule name" exactly, from 1970 to 2199, in every IANA
 //! zone, from one zone data release. Pure: no clock, no randomness, no environment.
-//! Callers: leader (planning), API and CLI (validation, preview). Uses `time` and `rule` only.
+//! Callers: leader (planning), API and CLI (validation, preview). Only [`planner`] knows schedules.
 //! Invariants: see each module; the promises to users are in `docs/cron.md`.
 //!
 //! Reading order: `civil` (labels), `zone` and `zone_data` (offsets), `cron` (expressions), `fires`
 //! (clock changes), `interval`, `repeat`, `rrule`, `instant` (the other rules), `compiled` and
-//! `query` (the whole), `days` and `roll` (excluded dates), `warnings` and `preview` (for people).
+//! `query` (the whole), `days` and `roll` (excluded dates), `warnings` and `preview` (for people), [`planner`] (from a schedule and
+//! the time to its next command).
 
 #![cfg_attr(
     test,
@@ -31,6 +32,7 @@ pub mod foreign;
 mod instant;
 mod interval;
 mod label_set;
+pub mod planner;
 mod preview;
 mod query;
 mod repeat;

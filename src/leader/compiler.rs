@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 
 use punctual_base::ids::{Revision, TenantId, TenantNo};
 use punctual_base::rule::{CalendarSpec, ZoneRelease};
+use punctual_calendar::planner::identity;
 use punctual_calendar::{CalendarDays, Compiled, ZoneData};
 use punctual_model::almanac::{Almanac, CalendarVersion, ZonesVersion};
 use punctual_model::schedule::Schedule;
-use punctual_planner::identity;
 
 /// Expansions kept: two versions of every calendar.
 const EXPANDED_MAX: usize = 2 * punctual_base::limits::CALENDARS.longest();

@@ -19,6 +19,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::planner::{self, CatchUp};
 use punctual_model::almanac::Almanac;
 use punctual_model::command::executions::DUE_ITEMS_MAX;
 use punctual_model::command::schedules::{
@@ -28,7 +29,6 @@ use punctual_model::command::{Command, Envelope, Expect};
 use punctual_model::due::{DueEntry, DueKind};
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
-use punctual_planner::{self as planner, CatchUp};
 use punctual_state::replica::Replica;
 use punctual_store::{Family, keys, value};
 

@@ -12,6 +12,7 @@ use punctual_base::ids::{TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_calendar::Compiled;
+use punctual_calendar::planner::{self, CatchUp};
 use punctual_model::command::Expect;
 use punctual_model::command::executions::{CancelExecution, DeleteExecution, ReplayExecution};
 use punctual_model::command::operations::{
@@ -22,7 +23,6 @@ use punctual_model::execution::ExecutionState;
 use punctual_model::operation::{BackfillRange, Operation, OperationAction, OperationSpec};
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
-use punctual_planner::{self as planner, CatchUp};
 use punctual_state::reader::Found;
 use punctual_state::reader::lists::{Listing, PageOf, Selector, Size};
 use punctual_state::replica::Replica;

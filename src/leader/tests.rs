@@ -19,6 +19,7 @@ use crate::{Claim, Claimed, Leader, Unavailable};
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId, TenantNo, WorkerId};
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::planner;
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_model::command::executions::{ExecutionCommand, SubmitExecution};
 use punctual_model::command::leases::{LeaseRef, ReportAction, ReportItem};
@@ -27,7 +28,6 @@ use punctual_model::command::schedules::{PutSchedule, ScheduleCommand};
 use punctual_model::command::{Actor, Command, Envelope, Expect};
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, ScheduleSpec};
-use punctual_planner as planner;
 
 fn queue(name: &str) -> QueueId {
     QueueId::new(name).expect("a good name")

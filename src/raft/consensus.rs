@@ -136,7 +136,7 @@ pub(super) async fn check_majority<R: NodeRuntime>(
     voters: &BTreeMap<u64, NodeAddress>,
 ) -> Result<(), MembershipError> {
     let ask = |(&id, address)| async move {
-        let answers = id == shared.id || clocks::ask(shared, id, address).await.is_some();
+        let answers = crate::replace::answers(shared, id, address).await;
         (!answers).then(|| id.to_string())
     };
     let mut silent = Vec::new();

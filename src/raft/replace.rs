@@ -65,7 +65,11 @@ pub(super) fn namesakes(
         .filter(move |(other, _)| **other != id && name_of(**other) == name_of(id))
 }
 
-async fn answers<R: NodeRuntime>(shared: &Shared<R>, id: u64, address: &NodeAddress) -> bool {
+pub(super) async fn answers<R: NodeRuntime>(
+    shared: &Shared<R>,
+    id: u64,
+    address: &NodeAddress,
+) -> bool {
     id == shared.id || clocks::ask(shared, id, address).await.is_some()
 }
 

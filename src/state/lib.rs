@@ -21,6 +21,7 @@ pub mod backup;
 pub mod brakes;
 pub mod context;
 pub mod control;
+pub mod desired;
 pub mod digest;
 pub mod feed;
 pub mod gates;

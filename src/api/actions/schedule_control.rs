@@ -12,13 +12,13 @@ use crate::issues::{At, Issues};
 use crate::problem::Error;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
+use punctual_calendar::planner::{self, CatchUp, Decision};
 use punctual_model::command::Command;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{
     DeleteSchedule, PauseSchedule, Plan, ResumeSchedule, ScheduleCommand, TriggerSchedule,
 };
 use punctual_model::schedule::ScheduleState;
-use punctual_planner::{self as planner, CatchUp, Decision};
 use punctual_wire as wire;
 use punctual_wire::limits;
 

@@ -16,6 +16,7 @@ use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::When;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
+use punctual_calendar::planner::{self, identity};
 use punctual_model::almanac::Almanac;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{Plan, PutSchedule, ScheduleCommand};
@@ -24,7 +25,6 @@ use punctual_model::policy::PastPolicy;
 use punctual_model::schedule::{
     Planned, Schedule, ScheduleState, ScheduleStatus, SkipReason, SkipRecord,
 };
-use punctual_planner::{self as planner, identity};
 use punctual_wire as wire;
 
 /// Where counting of dropped occurrences stops.

@@ -11,12 +11,12 @@ use crate::actions::{Purpose, ROUNDS};
 use crate::call::Call;
 use crate::problem::{Code, Error};
 use punctual_base::time::Millis;
-use punctual_control::gate;
 use punctual_model::command::control::{
     ControlRefusal, PlanItem, PlanReview, ReviewPlan, StepPlan,
 };
 use punctual_model::command::outcome::Refusal;
 use punctual_model::control::{ChangePlan, PlanStatus, ResourceName};
+use punctual_state::desired::gate;
 use punctual_wire as wire;
 
 /// After so long a call answers how far it got: well inside the deadlines of clients and of forwarding.

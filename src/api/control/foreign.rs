@@ -9,8 +9,6 @@ use super::{policy, provider, shown};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use punctual_calendar::Compiled;
-use punctual_control::freeze::hash;
-use punctual_control::plan::Request;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::control::{
@@ -18,6 +16,8 @@ use punctual_model::control::{
 };
 use punctual_model::provider::{ForeignOptions, ObservedJob, ProviderType};
 use punctual_state::control::Registry;
+use punctual_state::desired::freeze::hash;
+use punctual_state::desired::plan::Request;
 use punctual_state::reader::Reader;
 use punctual_wire::{self as wire, limits};
 

@@ -9,8 +9,6 @@ use crate::Api;
 use crate::access::Rights;
 use crate::problem::Error;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_control::freeze::spec_hash;
-use punctual_control::{drift, gate, steps};
 use punctual_model::brake::{Brake, BrakeScope, BrakeState};
 use punctual_model::control::{
     Evaluation, PlanStatus, PlannedChange, ResourceName, ResourceSpec, RuleEffect, plan_id,
@@ -19,6 +17,8 @@ use punctual_model::provider::{
     BlockedBy, DriftClass, DriftKind, ProviderInstance, QuarantineCause, Reconciliation,
     StepPurpose, StepStatus,
 };
+use punctual_state::desired::freeze::spec_hash;
+use punctual_state::desired::{drift, gate, steps};
 use punctual_state::reader::Reader;
 use punctual_wire::{self as wire, SyncState, limits, system};
 

@@ -23,10 +23,10 @@ use punctual_base::ids::{CalendarId, InvalidName, QueueId, ScheduleId, TenantId}
 use punctual_base::rule::CalendarSpec;
 use punctual_base::time::Timestamp;
 use punctual_calendar::{CalendarDays, ZoneData};
-use punctual_control::document::strip;
 use punctual_model::control::{DesiredState, NATIVE, ResourceKind, ResourceName};
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
+use punctual_state::desired::document::strip;
 use punctual_wire::{self as wire, FieldError, limits};
 
 /// Fields of answers that are no part of a definition.

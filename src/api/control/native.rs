@@ -16,6 +16,7 @@ use crate::problem::Error;
 use crate::{Api, body};
 use punctual_base::ids::{QueueId, Revision, TenantId};
 use punctual_calendar::ZoneData;
+use punctual_calendar::planner::{self, CatchUp};
 use punctual_model::command::Expect;
 use punctual_model::command::admin::{PutQueue, PutTenant};
 use punctual_model::command::control::{ObjectWrite, PlanItem};
@@ -24,7 +25,6 @@ use punctual_model::control::{
     ChangeAction, PlannedChange, PolicyStatus, PolicyVersion, ResourceKind, ResourceName,
 };
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
-use punctual_planner::{self as planner, CatchUp};
 use punctual_state::reader::Reader;
 
 pub(super) fn schedule(

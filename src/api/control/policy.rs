@@ -9,13 +9,13 @@ use crate::problem::Error;
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
-use punctual_control::rules::{self, Subject, Times};
-use punctual_control::steps::DIMENSIONS;
 use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
     PolicyVersion, ResourceName, ResourceSpec,
 };
 use punctual_state::control::Registry;
+use punctual_state::desired::rules::{self, Subject, Times};
+use punctual_state::desired::steps::DIMENSIONS;
 use punctual_wire::{self as wire, limits};
 
 /// An empty list is refused: it would read as "nothing", and mean "everything".

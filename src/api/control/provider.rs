@@ -11,6 +11,7 @@ use crate::problem::Error;
 use crate::{Api, body};
 use punctual_base::ids::{QueueId, TenantId, TenantNo};
 use punctual_base::time::Millis;
+use punctual_calendar::planner;
 use punctual_model::brake::BrakeScope;
 use punctual_model::command::Expect;
 use punctual_model::command::admin::{PutBrake, PutQueue, PutTenant};
@@ -20,7 +21,6 @@ use punctual_model::control::{DesiredState, NATIVE, PlannedChange, ResourceKind,
 use punctual_model::provider::{ProviderSettings, ProviderType};
 use punctual_model::queue::QueueSpec;
 use punctual_model::tenant::TenantSpec;
-use punctual_planner as planner;
 use punctual_wire::{self as wire, Span, limits, system};
 
 fn defaults() -> wire::ProviderSpec {

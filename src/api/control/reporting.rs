@@ -13,7 +13,7 @@ use crate::issues::{At, Issues};
 use crate::problem::Error;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
-use punctual_control::{gate, steps};
+use punctual_calendar::planner::{self, CatchUp};
 use punctual_model::command::Expect;
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::Outcome;
@@ -21,7 +21,7 @@ use punctual_model::command::provider::{ProviderLease, ReportStep, StepAid, Step
 use punctual_model::command::schedules::ResumeSchedule;
 use punctual_model::control::{ChangeAction, PlannedChange, ResourceName};
 use punctual_model::provider::{ObservedJob, Reconciliation, SendOutcome, StepKind};
-use punctual_planner::{self as planner, CatchUp};
+use punctual_state::desired::{gate, steps};
 use punctual_state::reader::Reader;
 use punctual_wire::{self as wire, Json, limits, system};
 

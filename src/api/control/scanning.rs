@@ -10,10 +10,10 @@ use crate::call::Call;
 use crate::issues::{At, Issues};
 use crate::problem::Error;
 use punctual_base::time::Timestamp;
-use punctual_control::drift;
 use punctual_model::command::provider::{RecordScan, ScanEnd};
 use punctual_model::control::PART_CHANGES;
 use punctual_model::provider::{ObservedJob, StepStatus};
+use punctual_state::desired::drift;
 use punctual_state::reader::Reader;
 use punctual_wire::{self as wire, limits, system};
 

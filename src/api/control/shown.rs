@@ -5,15 +5,15 @@ use serde_json::Value;
 use crate::access::Rights;
 use crate::problem::{Code, Error};
 use punctual_base::time::Timestamp;
-use punctual_control::freeze::{size, spec_hash};
-use punctual_control::plan::Objection;
-use punctual_control::{document, gate};
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::control::{
     ChangePlan, PlanStatus, PlannedChange, PolicyFinding, ResourceKind, ResourceName, ResourceSpec,
     Signed, plan_id,
 };
 use punctual_state::control::Registry;
+use punctual_state::desired::freeze::{size, spec_hash};
+use punctual_state::desired::plan::Objection;
+use punctual_state::desired::{document, gate};
 use punctual_wire::{self as wire, Json, limits};
 
 /// What the basic view of a schedule leaves out.

@@ -13,12 +13,12 @@ use crate::issues::{At, Issues};
 use punctual_base::ids::{Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_calendar::Compiled;
+use punctual_calendar::planner::local_ends;
 use punctual_model::execution::{Cause, ExecutionState};
 use punctual_model::history::LedgerRow;
 use punctual_model::schedule::{
     JobTemplate, RecentOutcome, Schedule, ScheduleSpec, ScheduleState, ScheduleStatus, SkipRecord,
 };
-use punctual_planner::local_ends;
 use punctual_wire::http_call::LABEL;
 use punctual_wire::limits;
 use punctual_wire::{self as wire, Json};

@@ -13,9 +13,9 @@ use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Handler, Route, handler};
-use punctual_control::rules::in_effect;
 use punctual_model::control::{ControlState, PolicyStatus, ResourceName, plan_id};
 use punctual_state::control::Registry;
+use punctual_state::desired::rules::in_effect;
 use punctual_wire::{self as wire, limits};
 
 const TESTED_PLANS: u32 = 20;

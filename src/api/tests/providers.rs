@@ -389,7 +389,7 @@ async fn a_policy_that_comes_after_the_plan_is_asked_before_the_call() {
 
 #[tokio::test]
 async fn a_cap_spans_providers_and_outlasts_a_lease() {
-    for dimension in punctual_control::steps::DIMENSIONS {
+    for dimension in punctual_state::desired::steps::DIMENSIONS {
         let site = Site::with(json!([policy(json!({"max_in_flight": {dimension: 1}}))])).await;
         let mut other = Site::of(site.admin.clone(), "other").await;
         let both = [

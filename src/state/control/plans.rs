@@ -3,13 +3,13 @@
 use super::{Registry, signed};
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
+use crate::desired::gate;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::limits;
 use punctual_base::time::Millis;
-use punctual_control::gate;
 use punctual_model::command::control::{
     ControlRefusal, PlanReview, PutPlan, PutPlanPart, ReviewPlan,
 };

@@ -3,11 +3,11 @@
 use super::Registry;
 use crate::apply::Apply;
 use crate::context::Context;
+use crate::desired::drift::is_enabled;
 use crate::resident::{Resident, read};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, ScheduleId, TenantId};
 use punctual_base::system;
-use punctual_control::drift::is_enabled;
 use punctual_model::command::Expect;
 use punctual_model::command::admin::DeleteQueue;
 use punctual_model::command::executions::{CancelExecution, CancelMode};

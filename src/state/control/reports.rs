@@ -6,6 +6,7 @@
 use super::{Registry, foreign};
 use crate::apply::{Apply, Verdict};
 use crate::context::Context;
+use crate::desired::steps::{Attempt, Machine, Next};
 use crate::lease_end::{self, End};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
@@ -14,7 +15,6 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, TenantNo};
 use punctual_base::system;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_control::steps::{Attempt, Machine, Next};
 use punctual_model::command::Expect;
 use punctual_model::command::admin::{PauseScope, PutThrottle};
 use punctual_model::command::outcome::{Outcome, Refusal};

@@ -124,7 +124,7 @@ impl Model {
             ControlCommand::Review(c) => self.review_plan(c),
             ControlCommand::Step(c) => self.step_plan(c),
             ControlCommand::Force(c) => self.force(&c.write.command()),
-            // Histories have no providers: `control::steps` has the model test of these.
+            // Histories have no providers: `desired::steps` has the model test of these.
             ControlCommand::ReportStep(_) | ControlCommand::RecordScan(_) => {
                 Err(Refusal::Superseded)
             }

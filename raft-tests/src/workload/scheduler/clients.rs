@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId, TenantNo, WorkerId};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::planner::{self, CatchUp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_leader::{Claim, Leader, Unavailable};
 use punctual_model::command::executions::{
@@ -24,7 +25,6 @@ use punctual_model::command::schedules::{
 use punctual_model::command::{Actor, Command, Envelope, Expect};
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, ScheduleSpec};
-use punctual_planner::{self as planner, CatchUp};
 use punctual_state::reader::Found;
 use punctual_state::replica::Replica;
 use rand::RngExt;

@@ -14,10 +14,10 @@ use crate::issues::{At, Issues};
 use crate::problem::Error;
 use crate::reads::schedule_rows;
 use crate::reply::Reply;
+use punctual_calendar::planner::CatchUp;
 use punctual_leader::operations::count_times;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::operation::{BackfillRange, OperationAction, Selection};
-use punctual_planner::CatchUp;
 use punctual_wire as wire;
 use punctual_wire::limits;
 

@@ -21,10 +21,10 @@ use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::date::civil_from_days;
 use punctual_base::width;
 use punctual_calendar::Preview;
+use punctual_calendar::planner::identity;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::execution::ExecutionState;
 use punctual_model::schedule::{DayTally, Schedule, ScheduleState, ScheduleStatus};
-use punctual_planner::identity;
 use punctual_state::reader::lists::{Listing, Size, has_label};
 use punctual_wire as wire;
 use punctual_wire::limits;
@@ -177,7 +177,7 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let now = now.max(api.leader.now()).shown();
     let next = match status.state {
         ScheduleState::Active => status.next,
-        _ => punctual_planner::follow(&compiled, status.cursor.max(now)).next,
+        _ => punctual_calendar::planner::follow(&compiled, status.cursor.max(now)).next,
     };
     let mut occurrences = upcoming(next, &compiled, count + 1);
     let left = row

@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::ZoneData;
 use punctual_base::ids::{Kind, QueueNo, TenantNo};
 use punctual_base::rule::{DstGap, RuleSpec};
 use punctual_base::time::date::CivilDate;
-use punctual_calendar::ZoneData;
 use punctual_model::policy::{Misfire, PauseInfo, RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
 

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::document;
-use crate::scope::{allows, covers, is_itself, selects};
+use crate::desired::document;
+use crate::desired::scope::{allows, covers, is_itself, selects};
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_model::control::{

@@ -2,8 +2,8 @@
 
 use super::attempt::digest;
 use super::{Attempt, Machine, Next, approvals_missing, brief, caps};
-use crate::freeze::hash;
-use crate::gate;
+use crate::desired::freeze::hash;
+use crate::desired::gate;
 use punctual_base::limits;
 use punctual_base::time::Millis;
 use punctual_model::control::RuleEffect;

@@ -7,8 +7,8 @@
 //! 2. A plan without a next occurrence leaves it to apply: after the end of what is open, or counted from now.
 
 use super::Decision;
+use crate::Compiled;
 use punctual_base::time::Timestamp;
-use punctual_calendar::Compiled;
 use punctual_model::command::schedules::{Plan, Step};
 use punctual_model::execution::Cause;
 use punctual_model::policy::{Misfire, MisfirePolicy};
@@ -139,11 +139,11 @@ const fn skip(due: Planned, reason: SkipReason) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ZoneData;
     use punctual_base::ids::ExecutionId;
     use punctual_base::rule::{RuleSpec, When};
     use punctual_base::time::Millis;
     use punctual_base::time::date::CivilDate;
-    use punctual_calendar::ZoneData;
     use punctual_model::execution::ExecutionState;
     use punctual_model::schedule::RecentOutcome;
 

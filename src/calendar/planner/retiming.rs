@@ -3,11 +3,11 @@
 //! Callers: the leader. Invariant: a rule keeps either its spacing or its times of day. What a forward correction leaps over is
 //! left to the misfire policy.
 
-use crate::{follow, seen};
+use crate::Compiled;
+use crate::planner::{follow, seen};
 use punctual_base::rule::When;
 use punctual_base::time::corrections::Corrections;
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::Compiled;
 use punctual_model::command::schedules::{Plan, RetimeSchedule};
 use punctual_model::schedule::{Planned, Schedule, ScheduleStatus};
 

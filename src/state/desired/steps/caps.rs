@@ -3,9 +3,9 @@
 //! Invariant: a call counts until it is answered, observed or past its deadline, also if its lease is lost. A queue's limits
 //! count leases, and so cannot promise that.
 
-use crate::freeze::hash;
-use crate::rules::in_effect;
-use crate::scope::selects;
+use crate::desired::freeze::hash;
+use crate::desired::rules::in_effect;
+use crate::desired::scope::selects;
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::{ControlState, PolicyStatus};

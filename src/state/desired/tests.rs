@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use crate::freeze::{freeze, spec_hash};
-use crate::plan::{Objection, Present, Request, plan};
-use crate::rules::{Subject, Times, evaluate};
-use crate::{document, gate, scope};
+use crate::desired::freeze::{freeze, spec_hash};
+use crate::desired::plan::{Objection, Present, Request, plan};
+use crate::desired::rules::{Subject, Times, evaluate};
+use crate::desired::{document, gate, scope};
 use punctual_base::ids::Revision;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::*;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::freeze::spec_hash;
+use crate::desired::freeze::spec_hash;
 use punctual_base::ids::Revision;
 use punctual_base::limits;
 use punctual_model::control::{

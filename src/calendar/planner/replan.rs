@@ -6,9 +6,9 @@
 
 use std::iter::successors;
 
-use crate::{Decision, planned, remains};
+use crate::planner::{Decision, planned, remains};
+use crate::{Compiled, Fire, FireReason};
 use punctual_base::time::{Millis, Timestamp};
-use punctual_calendar::{Compiled, Fire, FireReason};
 use punctual_model::command::schedules::{Plan, Step};
 use punctual_model::execution::Cause;
 use punctual_model::schedule::{Planned, ScheduleStatus};

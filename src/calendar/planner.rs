@@ -9,30 +9,19 @@
 //! 3. Every nominal time between the old and the new cursor is in exactly one step; so are excluded dates and wall
 //!    times that a clock change removed.
 
-#![cfg_attr(
-    test,
-    allow(
-        clippy::cast_possible_truncation,
-        clippy::cast_possible_wrap,
-        clippy::cast_sign_loss,
-        clippy::needless_pass_by_value,
-        reason = "test data is small, and test doubles take what their traits give"
-    )
-)]
-
 mod after_end;
 mod records;
 mod replan;
 mod retiming;
 mod span;
 
-use crate::records::{quiet, run};
-use crate::span::Span;
+use crate::Compiled;
+use crate::planner::records::{quiet, run};
+use crate::planner::span::Span;
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::rule::When;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
-use punctual_calendar::Compiled;
 use punctual_model::command::schedules::{FireOccurrences, Plan, STEPS_MAX, Seen, Step};
 use punctual_model::execution::Cause;
 use punctual_model::policy::PastPolicy;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::freeze::hash;
+use crate::desired::freeze::hash;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::control::DesiredState;
 use punctual_model::provider::{DriftClass, DriftKind, ObservedJob, Reconciliation};

@@ -3,8 +3,8 @@
 //! Callers: apply, before each step and each approval; answers. Invariant: a status is never stored. It follows from the
 //! plan and the time, so plans and approvals expire without a timer.
 
-use crate::rules::{broken_rules, in_effect};
-use crate::scope::{allows, covers};
+use crate::desired::rules::{broken_rules, in_effect};
+use crate::desired::scope::{allows, covers};
 use punctual_base::time::Timestamp;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::control::{

@@ -2,8 +2,8 @@
 //! done, and the gates in front of the next call.
 
 use super::Machine;
-use crate::drift;
-use crate::freeze::hash;
+use crate::desired::drift;
+use crate::desired::freeze::hash;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::provider::{StepAid, StepObservation};
 use punctual_model::control::ControlState;

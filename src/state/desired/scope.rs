@@ -1,6 +1,6 @@
 //! Globs, and what a policy is about.
 
-use crate::document;
+use crate::desired::document;
 use punctual_model::control::{
     DesiredState, PlannedChange, PolicyScope, PolicyVersion, ResourceKind, ResourceName,
 };

@@ -1,8 +1,8 @@
 //! What is noted of occurrences that do not run.
 
-use crate::{COUNT_MAX, RECORDS_MAX};
+use crate::Compiled;
+use crate::planner::{COUNT_MAX, RECORDS_MAX};
 use punctual_base::time::Timestamp;
-use punctual_calendar::Compiled;
 use punctual_model::schedule::{SkipReason, SkipRecord};
 
 /// One record for the occurrences from the one at `from` to before `end`.
@@ -30,7 +30,7 @@ pub(super) fn run(
 
 /// Nominal times in [`from`, `to`) that never run: on excluded dates, and at wall times that a clock change removed.
 pub(super) fn quiet(compiled: &Compiled, from: Timestamp, to: Timestamp) -> Vec<SkipRecord> {
-    let excluded = |e: punctual_calendar::Excluded| SkipRecord {
+    let excluded = |e: crate::Excluded| SkipRecord {
         from: e.from,
         to: e.to,
         count: e.count,
@@ -39,7 +39,7 @@ pub(super) fn quiet(compiled: &Compiled, from: Timestamp, to: Timestamp) -> Vec<
         blocker: None,
         local: None,
     };
-    let lost = |lost: punctual_calendar::Lost| SkipRecord {
+    let lost = |lost: crate::Lost| SkipRecord {
         from: lost.at,
         to: lost.at,
         count: lost.count,

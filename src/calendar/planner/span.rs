@@ -1,10 +1,10 @@
 //! Undecided occurrences that are due: which of them run, and what is noted of the others.
 
-use crate::records::{quiet, run};
-use crate::{CREATES_MAX, Decision, FIRE_ALL_WINDOW, follow, planned};
+use crate::Compiled;
+use crate::planner::records::{quiet, run};
+use crate::planner::{CREATES_MAX, Decision, FIRE_ALL_WINDOW, follow, planned};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
-use punctual_calendar::Compiled;
 use punctual_model::command::schedules::Step;
 use punctual_model::execution::Cause;
 use punctual_model::policy::{Misfire, MisfirePolicy};

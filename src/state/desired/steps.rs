@@ -15,7 +15,7 @@ mod tests;
 pub use attempt::{Attempt, Next, cut_after};
 pub use caps::DIMENSIONS;
 
-use crate::{drift, gate};
+use crate::desired::{drift, gate};
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::control::ControlRefusal;
