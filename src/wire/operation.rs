@@ -146,7 +146,7 @@ pub enum OperationState {
 /// Why something was not done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperationObstacle {
-    /// A problem code, as the same call on one object would answer.
+    /// A problem code, as the same call on one object would answer; or `executions_open`: what the operation made needs workers.
     pub code: String,
     /// For people.
     pub detail: String,

@@ -44,7 +44,8 @@ impl Api {
         }
         let mut issues = Issues::default();
         let due_offset = body.due_at.and_then(|_| self.due_offset());
-        let command = submission(&mut issues, at, body, tenant, now);
+        let told = (content, call.traceparent());
+        let command = submission(&mut issues, at, body, (tenant, now), told);
         let mut command = issues.finish_with(command)?;
         command.due_offset = due_offset;
         call.reaches_queue(&command.queue)?;
@@ -66,8 +67,6 @@ impl Api {
                 return Err(Refusal::DependencyNotFound { execution }.into());
             }
         }
-        command.fingerprint = content;
-        command.traceparent = call.traceparent();
         Ok(command)
     }
 
@@ -115,7 +114,13 @@ impl Api {
                     places.push(i);
                     results.push(Ok(None));
                 }
-                Err(error) => results.push(Err(error)),
+                // What was right the first time may be wrong by now.
+                Err(error) => {
+                    results.push(match self.recall(purpose.item(i).key, tenant.as_str())? {
+                        Some(answer) => Done::of(answer).map(Some).map_err(Error::from),
+                        None => Err(error),
+                    })
+                }
             }
         }
         if envelopes.is_empty() {

@@ -16,14 +16,14 @@ use punctual_state::reader::Found;
 use punctual_wire::limits;
 use punctual_wire::{self as wire, Json};
 
-/// Towards the command. `None` when something was noted. `now` is the cluster's clock; `fingerprint` is given by the
-/// caller afterwards.
+/// Towards the command. `None` when something was noted. `now` is the cluster's clock, `fingerprint` that of the body as
+/// it was sent.
 pub fn submission(
     issues: &mut Issues,
     at: &At<'_>,
     wire: wire::SubmitExecution,
-    tenant: &TenantId,
-    now: Timestamp,
+    (tenant, now): (&TenantId, Timestamp),
+    (fingerprint, traceparent): (u64, Option<String>),
 ) -> Option<SubmitExecution> {
     let id = wire
         .execution_id
@@ -80,8 +80,8 @@ pub fn submission(
         due_at,
         due_offset: None,
         unique,
-        traceparent: None,
-        fingerprint: 0,
+        traceparent,
+        fingerprint,
         replay_of: None,
         after,
     })

@@ -10,7 +10,7 @@ use punctual_base::ids::{OperationId, Revision, TenantId};
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::operation::{
-    Operation, OperationAction, OperationSpec, OperationState, ScheduleChanges, Selection,
+    OPEN_MAX, Operation, OperationAction, OperationSpec, OperationState, ScheduleChanges, Selection,
 };
 use punctual_wire as wire;
 use punctual_wire::limits;
@@ -214,6 +214,24 @@ fn obstacle(refusal: &Refusal) -> wire::OperationObstacle {
     }
 }
 
+/// Why an operation does not go on just now.
+fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
+    if row.state != OperationState::Running || row.room() > 0 {
+        return row.waits_for.as_ref().map(obstacle);
+    }
+    let open = row.executions.made.saturating_sub(row.executions.ended);
+    let when = match open < OPEN_MAX {
+        true => "its canaries have been tried",
+        false => "some have ended",
+    };
+    Some(wire::OperationObstacle {
+        code: "executions_open".to_owned(),
+        detail: format!(
+            "{open} of its executions are open, and it goes on when {when}: does a worker serve their queue?"
+        ),
+    })
+}
+
 /// Towards answers.
 #[must_use]
 pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
@@ -255,7 +273,7 @@ pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
             row.matched.saturating_sub(dealt)
         },
         refusal: row.refusal.as_ref().map(obstacle),
-        waits_for: row.waits_for.as_ref().map(obstacle),
+        waits_for: waits_for(row),
         executions: wire::OperationExecutions {
             made: made.made,
             open: made.made.saturating_sub(made.ended),

@@ -56,18 +56,15 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What the path names; a queue or tenant must be there.
-fn scope_of(api: &Api, call: &Call) -> Result<BrakeScope, Error> {
+/// What the path names.
+fn scope_of(call: &Call) -> Result<BrakeScope, Error> {
     if call.path.contains_key("kind") {
         return kind_name(call).map(BrakeScope::Kind);
     }
     if call.path.contains_key("queue") {
-        let queue = call.queue()?;
-        queue_no(&api.state(call), &queue)?;
-        return Ok(BrakeScope::Queue(queue));
+        return call.queue().map(BrakeScope::Queue);
     }
     let (tenant, key) = (call.tenant()?, key_name(call)?);
-    tenant_no(&api.state(call), &tenant)?;
     Ok(BrakeScope::Key { tenant, key })
 }
 
@@ -88,7 +85,7 @@ fn shown_of(call: &Call, scope: &BrakeScope, row: Option<&Brake>) -> (wire::Brak
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Brake = call.body()?;
-    let scope = scope_of(&api, &call)?;
+    let scope = scope_of(&call)?;
     let mut issues = Issues::default();
     let spec = spec(&mut issues, &scope, body);
     issues.finish()?;
@@ -120,7 +117,13 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Reply::json(200, &shown(&api, &call, &scope_of(&api, &call)?).0)
+    let scope = scope_of(&call)?;
+    match &scope {
+        BrakeScope::Queue(queue) => _ = queue_no(&api.state(&call), queue)?,
+        BrakeScope::Key { tenant, .. } => _ = tenant_no(&api.state(&call), tenant)?,
+        BrakeScope::Kind(_) => {}
+    }
+    Reply::json(200, &shown(&api, &call, &scope).0)
 }
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -8,7 +8,7 @@ use crate::access::Right;
 use crate::call::Call;
 use crate::convert::paused;
 use crate::defaults;
-use crate::handlers::pauses::pause_end;
+use crate::handlers::pauses::carry_pause;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
@@ -402,12 +402,7 @@ async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn set_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
-    let body: wire::Pause = call.body_or_default()?;
-    let end = pause_end(&api, is_paused, &body)?;
-    let purpose = api.purpose(&call, body.reason)?;
-    let done = api
-        .set_pause(&call, PauseScope::Cluster, is_paused, end, &purpose)
-        .await?;
+    let done = carry_pause(&api, &call, PauseScope::Cluster, is_paused).await?;
     Ok(Reply::json(200, &shown(&api, &call))?
         .at_index(done.index)
         .replayed(done.is_replayed))

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::Api;
+use crate::actions::Done;
 use crate::call::Call;
 use crate::handlers::written_reply;
 use crate::issues::{At, Issues};
@@ -23,15 +24,28 @@ pub(super) async fn set_pause<T: Serialize>(
     is_paused: bool,
     shown: impl Fn() -> Result<(T, Revision), Error>,
 ) -> Result<Reply, Error> {
+    written_reply(&carry_pause(api, call, scope, is_paused).await?, &shown()?)
+}
+
+/// The same without the answer.
+pub(super) async fn carry_pause(
+    api: &Arc<Api>,
+    call: &Call,
+    scope: PauseScope,
+    is_paused: bool,
+) -> Result<Done, Error> {
     let body: wire::Pause = call.body_or_default()?;
+    let purpose = api.purpose(call, body.reason.clone())?;
+    // A repeat is answered before its `until` can be found to have passed.
+    if let Some(answer) = api.recall(purpose.key, "")? {
+        return Ok(Done::of(answer)?);
+    }
     let end = pause_end(api, is_paused, &body)?;
-    let purpose = api.purpose(call, body.reason)?;
-    let done = api.set_pause(call, scope, is_paused, end, &purpose).await?;
-    written_reply(&done, &shown()?)
+    api.set_pause(call, scope, is_paused, end, &purpose).await
 }
 
 /// When a pause ends by itself, and the ramp that follows its end.
-pub(super) fn pause_end(
+fn pause_end(
     api: &Api,
     is_paused: bool,
     body: &wire::Pause,

@@ -289,16 +289,11 @@ async fn resume_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn set_key_pause(api: Arc<Api>, call: Call, is_paused: bool) -> Result<Reply, Error> {
     let (tenant, key) = (call.tenant()?, key_name(&call)?);
-    let body: wire::Pause = call.body_or_default()?;
-    let end = pauses::pause_end(&api, is_paused, &body)?;
-    let purpose = api.purpose(&call, body.reason)?;
     let scope = PauseScope::Key {
         tenant: tenant.clone(),
         key: key.clone(),
     };
-    let done = api
-        .set_pause(&call, scope, is_paused, end, &purpose)
-        .await?;
+    let done = pauses::carry_pause(&api, &call, scope, is_paused).await?;
     key_reply(&api, &call, (&tenant, &key), &done)
 }
 

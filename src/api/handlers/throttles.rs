@@ -74,21 +74,18 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What the path names; a queue or tenant must be there.
-fn scope_of(api: &Api, call: &Call) -> Result<PauseScope, Error> {
+/// What the path names.
+fn scope_of(call: &Call) -> Result<PauseScope, Error> {
     if call.path.contains_key("kind") {
         return kind_name(call).map(PauseScope::Kind);
     }
     if call.path.contains_key("queue") {
-        let queue = call.queue()?;
-        queue_no(&api.state(call), &queue)?;
-        return Ok(PauseScope::Queue(queue));
+        return call.queue().map(PauseScope::Queue);
     }
     if !call.path.contains_key("tenant") {
         return Ok(PauseScope::Cluster);
     }
     let tenant = call.tenant()?;
-    tenant_no(&api.state(call), &tenant)?;
     Ok(match call.path.contains_key("key") {
         true => PauseScope::Key {
             tenant,
@@ -158,13 +155,15 @@ fn spec_out(spec: Option<&ThrottleSpec>) -> wire::Throttle {
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::Throttle = call.body()?;
-    let (scope, now) = (scope_of(&api, &call)?, api.leader.now());
-    let spec = spec(&body, &scope, now)?;
+    let (scope, now) = (scope_of(&call)?, api.leader.now());
+    let purpose = api.purpose(&call, None)?;
+    // The `until` of a repeat may have passed.
+    let is_repeat = api.recall(purpose.key, "")?.is_some();
+    let spec = spec(&body, &scope, if is_repeat { Timestamp::MIN } else { now })?;
     let command = AdminCommand::PutThrottle(PutThrottle {
         spec,
         scope: scope.clone(),
     });
-    let purpose = api.purpose(&call, None)?;
     let done = api
         .administer(&call, format!("throttle {scope:?}"), &purpose, command)
         .await?;
@@ -185,7 +184,14 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let scope = scope_of(&api, &call)?;
+    let scope = scope_of(&call)?;
+    match &scope {
+        PauseScope::Queue(queue) => _ = queue_no(&api.state(&call), queue)?,
+        PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. } => {
+            tenant_no(&api.state(&call), tenant)?;
+        }
+        PauseScope::Cluster | PauseScope::Kind(_) => {}
+    }
     Reply::json(200, &shown(api.leader.now(), &api.state(&call), &scope))
 }
 

@@ -211,6 +211,47 @@ async fn a_repeated_put_shows_what_it_wrote_after_that_was_replaced_or_deleted()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_repeat_is_answered_when_its_instant_has_passed_or_its_queue_is_gone() {
+    let nodes = Nodes::two(416).await;
+    nodes.good("PUT /v1/queues/gone", &json!({})).await;
+    put(&nodes, json!({"every": "1m"})).await;
+    let soon = next(&nodes).await.1.plus(Millis::secs(60)).to_string();
+    let (until, batch) = (json!({"until": soon}), format!("{EXECUTIONS}:batch"));
+    let item = json!({"kind": "a", "queue": "q", "due_at": soon, "past": "reject"});
+    let calls = [
+        ("POST", "/v1/queues/q:pause", &until),
+        ("POST", "/v1/tenants/default/keys/k:pause", &until),
+        ("POST", "/v1/cluster:pause", &until),
+        ("POST", batch.as_str(), &json!({"items": [item]})),
+        ("PUT", "/v1/queues/gone/brake", &json!({})),
+        (
+            "PUT",
+            "/v1/queues/gone/throttle",
+            &json!({"max_leased": 1, "until": soon}),
+        ),
+    ];
+    let answers = async || {
+        let mut all = Vec::new();
+        for (method, path, body) in calls {
+            let answer = nodes.keyed(0, method, path, body, Some("K")).await;
+            assert!(answer.status < 300, "{path}: {}", answer.body);
+            all.push((answer.status, answer.body["results"][0]["status"].clone()));
+        }
+        all
+    };
+    let first = answers().await;
+    assert_eq!(first[3].1, 201);
+    nodes.good("DELETE /v1/queues/gone", &Value::Null).await;
+    nodes.cluster.pass(180_000).await;
+    assert_eq!(answers().await, first);
+    for (method, path, body) in &calls[4..] {
+        let anew = nodes.ask(0, method, path, body).await;
+        assert!(anew.status >= 400, "{path}: {}", anew.body);
+        nodes.ask(0, "GET", path, &Value::Null).await.must(404);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn work_for_more_hosts_than_the_leader_tells_apart_holds_up_none_of_them() {
     let nodes = Nodes::two(415).await;
     let one = |n: usize| json!({"execution_id": format!("e{n:05}"), "kind": "a", "queue": "q", "requires": {"host": n.to_string()}});

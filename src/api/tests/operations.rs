@@ -122,6 +122,21 @@ async fn dead_letters_are_replayed_as_the_page_shows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_replay_says_that_it_waits_for_workers() {
+    let nodes = Nodes::two(601).await;
+    dead(&nodes, &["d1", "d2"]).await;
+    let body = json!({"action": "replay", "filter": {"queue": "q"}, "canary": 1});
+    let made = begin(&nodes, &body).await;
+    nodes.cluster.pass(3_000).await;
+    let call = format!("GET {}", path(&made));
+    let why = nodes.good(&call, &Value::Null).await["waits_for"].take();
+    assert_eq!(why["code"], "executions_open");
+    let canary = reference(&nodes.claim(0, "w", 10, 2_000).await[0]);
+    nodes.say("w", "complete", &[canary]).await;
+    assert_eq!(ended(&nodes, &made).await["waits_for"], Value::Null);
+}
+
+#[tokio::test(start_paused = true)]
 async fn schedules_are_paused_resumed_and_deleted_together() {
     let nodes = Nodes::two(601).await;
     for (name, team) in [("a", "x"), ("b", "x"), ("c", "y")] {
