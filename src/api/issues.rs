@@ -58,7 +58,6 @@ pub fn escape(name: &str) -> String {
     name.replace('~', "~0").replace('/', "~1")
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Issues {
     errors: Vec<FieldError>,

@@ -13,7 +13,6 @@ use tokio::sync::OwnedMutexGuard;
 
 type Slot = Arc<tokio::sync::Mutex<()>>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Locks {
     slots: Arc<Mutex<BTreeMap<String, Slot>>>,

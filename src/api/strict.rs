@@ -133,7 +133,6 @@ impl Place<'_> {
     }
 }
 
-/// See the module.
 pub struct Strict<'p, D> {
     inner: D,
     place: Place<'p>,

@@ -130,7 +130,6 @@ struct Loaded {
     ends_at: Option<Timestamp>,
 }
 
-/// See the module.
 pub struct Tls {
     files: CertificateFiles,
     loaded: RwLock<Loaded>,

@@ -26,7 +26,6 @@ const MANIFEST_MAX: usize = 16 << 20;
 /// Names that are tried for one moment.
 const NAMES_MAX: u32 = 1_000;
 
-/// See the module.
 pub struct Incoming {
     shelf: PathBuf,
     /// The unfinished folder; `None` once it has its name.

@@ -11,7 +11,6 @@ use super::{ConfigError, Overrides, Problem, ServeConfig};
 /// The key whose value is never shown.
 const SECRET: &str = "peer_secret";
 
-/// See the module.
 #[derive(Debug)]
 pub struct Loaded {
     /// What a node would go by.

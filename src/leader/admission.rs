@@ -79,7 +79,6 @@ pub struct Want<'a> {
     pub first: bool,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Admission {
     queues: BTreeMap<QueueNo, QueueLines>,

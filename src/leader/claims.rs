@@ -92,7 +92,6 @@ impl Waiter {
 /// Claims in order of arrival, by number of their filter.
 type ByFilter = BTreeMap<u32, BTreeSet<u64>>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Claims {
     by_id: BTreeMap<u64, Waiter>,

@@ -112,7 +112,6 @@ enum Rate {
     Monotonic { from: Timestamp, since: Millis },
 }
 
-/// See the module.
 pub struct StampClock {
     clock: Arc<dyn Clock>,
     peers: Arc<dyn PeerClocks>,

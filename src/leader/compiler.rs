@@ -22,7 +22,6 @@ const EXPANDED_MAX: usize = 2 * punctual_base::limits::CALENDARS.longest();
 /// By address, which the weak pointer keeps from being used again.
 type Expanded<S, T> = Mutex<BTreeMap<usize, (Weak<S>, T)>>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Compiler {
     calendars: Expanded<CalendarSpec, Option<Arc<CalendarDays>>>,

@@ -46,7 +46,6 @@ enum Armed {
 
 type Held = BTreeMap<Arc<DueEntry>, Armed>;
 
-/// See the module.
 #[derive(Debug)]
 pub struct DueIndex {
     wheel: Wheel<Arc<DueEntry>>,

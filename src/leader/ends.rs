@@ -109,7 +109,6 @@ fn none_yet() -> Counts {
     EXPECTED.iter().map(|end| (*end, 0)).collect()
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Ends {
     node: u64,

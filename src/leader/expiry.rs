@@ -19,7 +19,6 @@ struct Watched {
     key: Key,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Expiry {
     wheel: Wheel<LeaseKey>,

@@ -10,7 +10,6 @@ use punctual_base::ids::TenantNo;
 /// Things that one tenant gets out in its turn.
 const TURN: usize = 10;
 
-/// See the module.
 #[derive(Debug)]
 pub struct FairQueue<T> {
     lanes: BTreeMap<TenantNo, VecDeque<T>>,

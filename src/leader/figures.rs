@@ -111,7 +111,6 @@ crate::metrics! {
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Board {
     /// By place in the table; seconds are held as milliseconds. Rows with labels stay 0.

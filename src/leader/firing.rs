@@ -69,7 +69,6 @@ struct Busy {
     tries: u32,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Firing {
     items: FairQueue<Arc<DueEntry>>,
@@ -206,7 +205,7 @@ impl Firing {
 /// Reads and plans schedules. Blocks on the disk.
 ///
 /// # Errors
-/// Any [`Fault`] of reading.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn plot(
     replica: &Replica,
     rules: &Rules,

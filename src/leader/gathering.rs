@@ -18,7 +18,6 @@ const WAIT: Duration = Duration::from_millis(1);
 /// Most entries between two waits that were in vain.
 const SHY_MAX: u32 = 256;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Gathering {
     /// For how many commands, until when.

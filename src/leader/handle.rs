@@ -159,7 +159,6 @@ async fn answer<T>(sent: Sent<T>) -> Result<T, Unavailable> {
     sent?.await.unwrap_or(Err(Unavailable::Unknown))
 }
 
-/// See the module.
 pub struct Leader {
     shared: Arc<Shared>,
     _follows: AbortOnDrop,

@@ -48,7 +48,6 @@ pub struct LinePage {
     pub page: page::Page,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub enum Message {
     /// API commands.

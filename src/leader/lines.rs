@@ -72,7 +72,6 @@ pub struct Offer {
     pub is_limited: bool,
 }
 
-/// See the module.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Class {
     kind: Kind,
@@ -125,7 +124,6 @@ struct Loading {
     is_void: bool,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Line {
     classes: BTreeMap<Arc<Class>, Window>,

@@ -206,7 +206,6 @@ fn outcomes_of(committed: Committed) -> Result<(u64, Vec<Outcome>, Timestamp), F
     })
 }
 
-/// See the module.
 pub(super) struct Office {
     shared: Arc<Shared>,
     term: u64,

@@ -65,7 +65,7 @@ impl Thing {
 /// Counts what an operation would find now. Blocks on the disk.
 ///
 /// # Errors
-/// Any [`Fault`] of reading or decoding.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn count(replica: &Replica, tenant: TenantNo, spec: &OperationSpec) -> Result<Count, Fault> {
     let search = Search::new(replica, tenant, spec, None);
     let mut count = Count::default();
@@ -210,7 +210,7 @@ fn as_things<T>(page: PageOf<T>, make: impl Fn(T) -> Thing) -> PageOf<Thing> {
 /// The next step of an operation; `None`: not now. Blocks on the disk.
 ///
 /// # Errors
-/// Any [`Fault`] of reading or decoding.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn next_step(
     replica: &Replica,
     rules: &Rules,

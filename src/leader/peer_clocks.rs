@@ -14,7 +14,6 @@ use punctual_raft::{Consensus, PeerClock};
 /// Age at which a measurement no longer counts. They are taken once a second.
 const FRESH: Millis = Millis::secs(5);
 
-/// See the module.
 pub struct MeasuredClocks {
     consensus: Arc<dyn Consensus>,
     clock: Arc<dyn Clock>,

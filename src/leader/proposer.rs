@@ -46,7 +46,7 @@ impl Parcel {
         let frame = Frame::encode(envelope).map_err(|e| e.to_string())?;
         Ok(Self {
             frame,
-            weight: envelope.command.weight(),
+            weight: punctual_state::apply::weight(&envelope.command),
         })
     }
 }
@@ -60,7 +60,6 @@ pub struct Queued<O> {
     pub glued: bool,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Lanes<O> {
     urgent: VecDeque<Queued<O>>,

@@ -30,7 +30,6 @@ struct Cache {
     old: BTreeMap<Name, Cached>,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Rules {
     pub(crate) compiler: Compiler,

@@ -67,7 +67,7 @@ pub struct Swept {
 /// Checks how far the watermarks may rise. `floors`: what memory allows, by level. Blocks on the disk.
 ///
 /// # Errors
-/// Any [`Fault`] of reading.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn check_watermarks(
     replica: &Replica,
     floors: [Timestamp; Level::ALL.len()],
@@ -110,7 +110,7 @@ pub type Resume = (RetentionClass, Vec<u8>);
 /// that stands still while nothing happens, and may once have been led too far. Blocks on the disk.
 ///
 /// # Errors
-/// Any [`Fault`] of reading or decoding.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn check_retention(
     replica: &Replica,
     now: Timestamp,

@@ -313,7 +313,6 @@ impl Shared {
     }
 }
 
-/// See the module.
 pub struct Cluster {
     shared: Arc<Shared>,
     /// One on each node.

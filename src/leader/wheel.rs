@@ -45,7 +45,6 @@ struct Node<T> {
     next: u32,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub struct Wheel<T> {
     nodes: Vec<Node<T>>,

@@ -24,7 +24,6 @@ struct Seen {
     takes: Filter,
 }
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Workers {
     seen: BTreeMap<WorkerId, Seen>,

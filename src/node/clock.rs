@@ -54,7 +54,6 @@ fn last_stamp(log: &dyn LogStore) -> Result<Timestamp, Fault> {
     Ok(Timestamp::EPOCH)
 }
 
-/// See the module.
 struct ManualClock {
     now: Mutex<(Timestamp, Millis)>,
 }

@@ -12,7 +12,6 @@ use punctual_store::log::trusted_time;
 /// A name that Linux draws whenever the machine starts.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// See the module.
 pub(super) struct BootClock {
     directory: PathBuf,
     boot: Option<String>,

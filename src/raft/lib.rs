@@ -279,7 +279,7 @@ pub trait Consensus: Send + Sync + 'static {
     /// Applied entries from index `from` on, until they add up to `bytes`; from the first one held if that is purged. Blocks.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     fn entries(&self, _from: u64, _bytes: u64) -> Result<Vec<LogRecord>, Fault> {
         Ok(Vec::new())
     }

@@ -77,8 +77,13 @@ pub fn apply_batch(
 /// What a command answers: a fault stops the node, a refusal changed nothing.
 pub type Verdict = Result<Result<Outcome, Refusal>, Fault>;
 
-/// What the state machine knows of a command. There is no default: the compiler asks for each.
+/// What the state machine knows of a command. The compiler asks for each, but for the weight.
 pub(super) trait Apply {
+    /// How much there is to do for it, in items of some rows each.
+    fn weight(&self) -> usize {
+        1
+    }
+
     /// The tenant under which its idempotency answer is kept, if there is one of that name. `None` for a command about no
     /// tenant, or about the tenant itself: it may come into being by this very command.
     fn tenant(&self, state: &Resident) -> Option<TenantNo>;
@@ -89,13 +94,13 @@ pub(super) trait Apply {
     /// Carries it out.
     ///
     /// # Errors
-    /// Any [`Fault`].
+    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     fn apply(&self, context: &mut Context<'_>) -> Verdict;
 }
 
 /// Makes [`body`] of the table of commands.
 macro_rules! dispatch {
-    ($($_kind:literal, $_version:literal: $area:ident($enum:ident::$variant:ident($body:ident)), |$_c:tt| $_weight:expr;)*) => {
+    ($($_kind:literal, $_version:literal: $area:ident($enum:ident::$variant:ident($body:ident));)*) => {
         /// The command itself, whatever it is.
         pub(super) fn body(command: &Command) -> &dyn Apply {
             match command {
@@ -109,6 +114,12 @@ macro_rules! dispatch {
 }
 
 punctual_model::commands!(dispatch);
+
+/// How much there is to do for a command, in items of some rows each. The leader closes its entries by it.
+#[must_use]
+pub fn weight(command: &Command) -> usize {
+    body(command).weight()
+}
 
 fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outcome, Fault> {
     let command = body(&envelope.command);

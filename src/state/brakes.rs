@@ -125,7 +125,7 @@ pub(super) fn spend(context: &mut Context<'_>, execution: &Execution) {
 /// Tells the brakes over a leased execution how its lease ends. Answers whether that is a failure that spends no attempt.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn note(
     context: &mut Context<'_>,
     execution: &Execution,

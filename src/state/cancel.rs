@@ -80,7 +80,7 @@ fn record(context: &Context<'_>, execution: &mut Execution) {
 /// Cancels an execution that has no lease, by the present caller's word.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn withdraw(
     context: &mut Context<'_>,
     mut execution: Execution,
@@ -94,7 +94,7 @@ pub(super) fn withdraw(
 /// Tells the worker of a leased execution that it is to stop. The request is on record.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn ask(context: &mut Context<'_>, execution: &Execution) -> Result<CancelDid, Fault> {
     let place = (execution.id.clone(), execution.tenant);
     if let Some(lease) = context.state.lease_mut(&place) {

@@ -43,7 +43,6 @@ pub struct Caller {
     pub received_at: Timestamp,
 }
 
-/// See the module.
 pub struct Context<'a> {
     pub state: &'a mut Resident,
     /// The overlay.
@@ -129,7 +128,7 @@ impl<'a> Context<'a> {
     /// Writes what memory changed and the applied position. Answers the batch for the store and the effects.
     ///
     /// # Errors
-    /// Any [`Fault`].
+    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn finish(mut self) -> Result<(WriteBatch, Vec<Effect>), Fault> {
         let row = AppliedRow {
             position: Some(self.position),

@@ -32,7 +32,7 @@ type Place = (RetentionClass, u32);
 /// Counts a dead letter that is about to become history, and notes its group in it.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn enter(
     context: &mut Context<'_>,
     done: &mut FinalExecution,
@@ -82,7 +82,7 @@ fn add(row: &mut DeadGroup, done: &FinalExecution) {
 /// Counts a dead letter back that is being deleted.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn leave(
     context: &mut Context<'_>,
     done: &FinalExecution,

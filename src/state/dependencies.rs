@@ -35,7 +35,7 @@ fn open(
 /// Finds how far the executions of `after` are, and whether each has room for one more dependent.
 ///
 /// # Errors
-/// Any [`Fault`] of reading.
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn look_up(context: &Context<'_>, tenant: TenantNo, after: Option<&After>) -> LookedUp {
     let Some(after) = after else {
         return Ok(Ok(None));
@@ -62,7 +62,7 @@ pub(super) fn look_up(context: &Context<'_>, tenant: TenantNo, after: Option<&Af
 /// not succeeded, or for their latest replays: a replay must not undo the order.
 ///
 /// # Errors
-/// Any [`Fault`] of reading.
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn look_up_again(context: &Context<'_>, dead: &Execution) -> LookedUp {
     let Some(former) = dead
         .awaited
@@ -143,7 +143,7 @@ pub(super) fn link(context: &mut Context<'_>, new: &Execution) -> Result<(), Fau
 /// Tells those that wait for an execution of its end.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn tell(context: &mut Context<'_>, ended: &Execution) -> Result<(), Fault> {
     for mut next in waiting(context, ended)? {
         if let Some(awaited) = &mut next.awaited {

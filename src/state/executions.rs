@@ -72,7 +72,7 @@ pub(super) struct NewExecution {
 /// The refusals are those of [`room_for`]; a refusal changed nothing.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn create(
     context: &mut Context<'_>,
     new: NewExecution,
@@ -106,7 +106,7 @@ fn create_timed(
 /// buffered one has no time: only its start deadline is armed. The caller writes the row.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn place(context: &mut Context<'_>, execution: &mut Execution) -> Result<(), Fault> {
     let (tenant, due_at) = (execution.tenant, execution.due_at);
     let next = match execution.verdict() {

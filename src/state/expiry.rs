@@ -18,6 +18,10 @@ use punctual_model::lease::Lease;
 
 /// Ends each lease whose first bound has come; the bound says how its attempt ends.
 impl Apply for ExpireLeases {
+    fn weight(&self) -> usize {
+        self.items.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }
@@ -46,6 +50,10 @@ impl Apply for ExpireLeases {
 
 /// Ends each lease that is still live. An operator's reason is kept with the attempt.
 impl Apply for RevokeLeases {
+    fn weight(&self) -> usize {
+        self.items.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

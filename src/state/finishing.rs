@@ -240,7 +240,7 @@ fn let_go_of_keys(
 /// Tells who waits for its end, and lets another one of its concurrency key go.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
     let done = &ended.done;
     let execution = &done.execution;
@@ -261,7 +261,7 @@ pub(super) fn announce(context: &mut Context<'_>, ended: &Ended) -> Result<(), F
 /// The ledger row of its nominal time; of one that was fired by hand, of its creation.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn enter_ledger(context: &mut Context<'_>, ended: &Ended) -> Result<(), Fault> {
     let done = &ended.done;
     let execution = &done.execution;

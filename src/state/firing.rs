@@ -28,6 +28,10 @@ use punctual_model::schedule::ScheduleState;
 
 /// Decides the occurrences of one schedule up to the plan's cursor.
 impl Apply for FireOccurrences {
+    fn weight(&self) -> usize {
+        1 + self.steps.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         Some(self.tenant)
     }

@@ -28,6 +28,10 @@ use punctual_store::{Family, keys};
 
 /// Grants each item that still fits.
 impl Apply for GrantLeases {
+    fn weight(&self) -> usize {
+        self.items.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

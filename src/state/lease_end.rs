@@ -236,7 +236,7 @@ fn offer_again(context: &mut Context<'_>, mut execution: Execution) -> Result<Af
 /// has is over, if that comes first.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn wait(
     context: &mut Context<'_>,
     mut execution: Execution,

@@ -37,7 +37,7 @@ pub trait Machine: Send + Sync + 'static {
     /// the node must stop.
     ///
     /// # Errors
-    /// Any [`Fault`].
+    /// Any [`Fault`]; the state may then be ahead of the store, and is of no use.
     fn apply(&self, entries: Vec<LogRecord>) -> Result<Vec<EntryAnswer>, Fault>;
 
     /// Makes the state durable and returns the durable index.
@@ -49,7 +49,7 @@ pub trait Machine: Send + Sync + 'static {
     /// An image to send, with how far it goes, read from the image itself.
     ///
     /// # Errors
-    /// Any [`Fault`].
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; the state stays as it is.
     fn checkpoint(&self) -> Result<(Applied, Arc<dyn Checkpoint>), Fault>;
 
     /// The latest digests, for other nodes to compare theirs with. From any task; never blocks.

@@ -33,7 +33,7 @@ type Memory = BTreeMap<NoticeEvent, Told>;
 /// Tells of the end of an execution. `memory` is that of its schedule, if there is one that knows it.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn of_end(
     context: &mut Context<'_>,
     done: &FinalExecution,
@@ -63,7 +63,7 @@ pub(crate) fn of_end(
 /// Tells of nominal times that did not run, unless somebody wanted that.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn of_skip(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -89,7 +89,7 @@ pub(crate) fn of_skip(
 /// Tells of a schedule, if it is asked to tell this.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn of_schedule(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -113,7 +113,7 @@ pub(crate) fn of_schedule(
 /// Tells that a brake has just engaged, or was released.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn of_brake(
     context: &mut Context<'_>,
     tenant: TenantNo,

@@ -163,6 +163,10 @@ fn pause(context: &Context<'_>, by: String, reason: Option<String>) -> Operation
 
 /// Carries out a piece of an operation.
 impl Apply for StepOperation {
+    fn weight(&self) -> usize {
+        1 + self.items.len()
+    }
+
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.operations.get(&self.operation).map(|row| row.tenant)
     }
@@ -281,7 +285,7 @@ const fn passes(refusal: &Refusal) -> bool {
 /// Counts something about an execution that an operation made. One of which too many fail pauses itself.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(super) fn note(
     context: &mut Context<'_>,
     operation: Option<OperationId>,

@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
     /// A schedule with its status.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn schedule(
         &self,
         tenant: TenantNo,
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
     /// An earlier definition of a schedule; `None` when it is not among the last ones that are kept.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn former_schedule(
         &self,
         present: &Schedule,
@@ -132,7 +132,7 @@ impl<'a> Reader<'a> {
     /// How many schedules name a calendar.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn calendar_use(&self, tenant: TenantNo, name: &str) -> Result<u64, Fault> {
         let row: Option<CalendarUse> =
             read(self.store, Family::Meta, &keys::calendar_use(tenant, name))?;
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
     /// An execution, open or final.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn execution(&self, tenant: TenantNo, id: &ExecutionId) -> Result<Option<Found>, Fault> {
         let open: Option<Execution> = read(self.store, Family::Live, &keys::execution(tenant, id))?;
         if let Some(execution) = open {
@@ -162,7 +162,7 @@ impl<'a> Reader<'a> {
     /// The open execution that holds a unique key, and the one that waits for it.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn unique_holders(&self, tenant: TenantNo, key: &str) -> Result<Vec<ExecutionId>, Fault> {
         let found: Option<UniqueHolder> =
             read(self.store, Family::Keys, &keys::unique(tenant, key))?;
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
     /// The highest priority in a ready line.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn top_priority(&self, queue: QueueNo, tenant: TenantNo) -> Result<Option<u8>, Fault> {
         let prefix = keys::ready_line(queue, tenant);
         let (range, mut first) = (KeyRange::prefix(&prefix), None);
@@ -188,7 +188,7 @@ impl<'a> Reader<'a> {
     /// The stored answer under an idempotency key, if it is still kept, and until when it is.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn answer(
         &self,
         tenant: TenantNo,
@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
     /// priority.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn oldest_ready(&self, queue: QueueNo) -> Result<Option<Timestamp>, Fault> {
         let waiting = self.lines_of(queue).filter(|(_, counts)| counts.ready > 0);
         let lines = waiting.flat_map(|(tenant, _)| {
@@ -235,7 +235,7 @@ impl<'a> Reader<'a> {
     /// The next time after `now` in the due index. One seek a shard of every level, so it is for the development clock only.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn next_due_after(&self, now: Timestamp) -> Result<Option<Timestamp>, Fault> {
         let mut next = None;
         for level in Level::ALL {
@@ -291,7 +291,7 @@ impl<'a> Reader<'a> {
     /// What stands first in a ready line, each with its time there: at most `max` of them.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn head_of_line(
         &self,
         queue: QueueNo,
@@ -307,7 +307,7 @@ impl<'a> Reader<'a> {
     /// What is parked first at a concurrency key, of whatever queue, each with its time there: at most `max` of them.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn head_of_parked(
         &self,
         tenant: TenantNo,

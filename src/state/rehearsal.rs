@@ -23,7 +23,6 @@ use punctual_store::log::Position;
 use punctual_store::txn::Txn;
 use punctual_store::{Direction, Family, KeyRange, View, Visit};
 
-/// See the module.
 pub struct Rehearsal {
     /// Token of the first entry that only the copy has.
     first: u64,

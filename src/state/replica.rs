@@ -60,7 +60,6 @@ impl EffectSink for NoEffects {
     fn replaced(&self) {}
 }
 
-/// See the module.
 pub struct Replica {
     store: Arc<dyn StateStore>,
     resident: RwLock<Resident>,

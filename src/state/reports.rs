@@ -26,6 +26,10 @@ use punctual_store::{Family, keys, value};
 
 /// Judges each item.
 impl Apply for ReportLeases {
+    fn weight(&self) -> usize {
+        self.items.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

@@ -47,7 +47,6 @@ pub struct QueueTotals {
 /// A live lease's place: execution first, so that a worker's call finds it without the tenant.
 pub type LeaseKey = (ExecutionId, TenantNo);
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Resident {
     /// Last entry and replicated time.
@@ -377,7 +376,7 @@ fn remove_from<K: Ord, V: Ord>(map: &mut BTreeMap<K, BTreeSet<V>>, key: &K, valu
 /// Reads and decodes one row.
 ///
 /// # Errors
-/// Any [`Fault`] of reading or decoding.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn read<T: Stored>(view: &dyn View, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
     view.get(family, key)?
         .map(|bytes| value::decode(&bytes))

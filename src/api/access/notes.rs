@@ -35,7 +35,6 @@ const FAILURES_MAX: u32 = 50;
 /// Where a node takes the notes of another. No client reaches it: the table of calls does not know it.
 pub(crate) const PATH: &str = "/peers/access-notes";
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     pending: Mutex<Pending>,

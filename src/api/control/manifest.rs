@@ -87,7 +87,6 @@ pub(super) fn value(shown: &impl Serialize) -> Result<Value, Error> {
     serde_json::to_value(shown).map_err(|error| unwritable(&error))
 }
 
-/// See the module.
 pub struct Checker {
     pub(super) zones: ZoneData,
     pub(super) now: Timestamp,

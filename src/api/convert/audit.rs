@@ -61,7 +61,6 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
     Parts { object, tenant, id }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn audit_out(audited: &Audited) -> wire::AuditRecord {
     let record = &audited.record;
@@ -79,7 +78,6 @@ pub fn audit_out(audited: &Audited) -> wire::AuditRecord {
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn link_out(checked: Checked) -> wire::AuditLink {
     let record = |record: AuditRecord| wire::LinkedRecord {
@@ -101,7 +99,6 @@ pub fn link_out(checked: Checked) -> wire::AuditLink {
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn event_out((position, event): (FeedPosition, FeedEvent)) -> wire::FeedEvent {
     let (record, work) = (event.record, event.work.unwrap_or_default());

@@ -194,7 +194,6 @@ pub fn as_created(found: Found, index: u64) -> Found {
     Found::Open(row, None)
 }
 
-/// Towards answers.
 #[must_use]
 pub fn execution_out(found: &Found, shown: &Shown<'_>) -> wire::Execution {
     let row = found.execution();

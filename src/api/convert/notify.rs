@@ -172,7 +172,6 @@ fn around(call: HttpCall) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((format!("{open},\"body\":").into_bytes(), b"}}".to_vec()))
 }
 
-/// Towards answers.
 #[must_use]
 pub fn shown(notify: &Notify, is_basic: bool) -> wire::Notify {
     let word = |event: &NoticeEvent| match (event, notify.not_succeeded_within) {

@@ -232,7 +232,6 @@ fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
     })
 }
 
-/// Towards answers.
 #[must_use]
 pub fn operation_out(row: &Operation, tenant: &TenantId) -> wire::Operation {
     let (state, pause) = match &row.state {

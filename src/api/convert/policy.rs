@@ -26,7 +26,6 @@ fn milli(issues: &mut Issues, at: &At<'_>, value: Option<f64>, default: u32, bou
     format!("{scaled:.0}").parse().unwrap_or(default)
 }
 
-/// Towards the model.
 pub fn retry(issues: &mut Issues, at: &At<'_>, wire: Option<wire::RetryPolicy>) -> RetryPolicy {
     let wire = wire.unwrap_or_default();
     let base = RetryPolicy::default();
@@ -95,7 +94,6 @@ pub fn retry(issues: &mut Issues, at: &At<'_>, wire: Option<wire::RetryPolicy>) 
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn retry_out(model: &RetryPolicy) -> wire::RetryPolicy {
     wire::RetryPolicy {
@@ -110,7 +108,6 @@ pub fn retry_out(model: &RetryPolicy) -> wire::RetryPolicy {
     }
 }
 
-/// Towards the model.
 pub fn timeouts(issues: &mut Issues, at: &At<'_>, wire: Option<wire::Timeouts>) -> Timeouts {
     let wire = wire.unwrap_or_default();
     let mut one = |name: &str, value: Option<Span>| {
@@ -123,7 +120,6 @@ pub fn timeouts(issues: &mut Issues, at: &At<'_>, wire: Option<wire::Timeouts>) 
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn timeouts_out(model: &Timeouts) -> wire::Timeouts {
     wire::Timeouts {
@@ -133,7 +129,6 @@ pub fn timeouts_out(model: &Timeouts) -> wire::Timeouts {
     }
 }
 
-/// Towards the model.
 pub fn misfire(
     issues: &mut Issues,
     at: &At<'_>,
@@ -194,7 +189,6 @@ fn rate_text(issues: &mut Issues, at: &At<'_>, text: &str) -> (u32, Millis) {
     (issues.count(at, count, &limits::CATCH_UP_RATE), per)
 }
 
-/// Towards answers.
 #[must_use]
 pub fn misfire_out(model: &MisfirePolicy) -> wire::MisfirePolicy {
     let unit = match model.catch_up_rate_per.0 {
@@ -212,7 +206,6 @@ pub fn misfire_out(model: &MisfirePolicy) -> wire::MisfirePolicy {
     }
 }
 
-/// Towards the model.
 pub fn overlap(
     issues: &mut Issues,
     at: &At<'_>,
@@ -244,7 +237,6 @@ pub fn overlap(
     }
 }
 
-/// Towards the model.
 #[must_use]
 pub const fn overlap_kind(wire: wire::Overlap) -> Overlap {
     match wire {
@@ -256,7 +248,6 @@ pub const fn overlap_kind(wire: wire::Overlap) -> Overlap {
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn overlap_out(model: &OverlapPolicy) -> wire::OverlapPolicy {
     let has_buffer = model.policy == Overlap::Buffer;
@@ -278,7 +269,6 @@ pub fn overlap_out(model: &OverlapPolicy) -> wire::OverlapPolicy {
     }
 }
 
-/// Towards the model.
 pub fn rate(issues: &mut Issues, at: &At<'_>, wire: Option<&wire::Rate>) -> Option<RateLimit> {
     let wire = wire?;
     Some(RateLimit {
@@ -292,7 +282,6 @@ pub fn rate(issues: &mut Issues, at: &At<'_>, wire: Option<&wire::Rate>) -> Opti
     })
 }
 
-/// Towards answers.
 #[must_use]
 pub fn rate_out(model: &RateLimit) -> wire::Rate {
     wire::Rate {

@@ -16,7 +16,6 @@ fn bounded(issues: &mut Issues, at: &At<'_>, value: Option<u64>) -> Option<u64> 
     value.map(|v| issues.number(at, v, &limits::LIMIT_VALUE))
 }
 
-/// Towards the model.
 pub fn queue_spec(issues: &mut Issues, wire: wire::Queue, id: &QueueId) -> QueueSpec {
     let root = At::Root;
     same_as_path(
@@ -61,7 +60,6 @@ pub fn queue_spec(issues: &mut Issues, wire: wire::Queue, id: &QueueId) -> Queue
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn queue_out(row: &Queue, backlog: wire::Backlog) -> wire::Queue {
     wire::Queue {
@@ -170,7 +168,6 @@ pub fn key_slots(
     Some(slots)
 }
 
-/// Towards the model.
 pub fn preference(issues: &mut Issues, at: &At<'_>, wire: wire::Preference) -> Box<Preference> {
     if wire.labels.is_empty() {
         issues.add(
@@ -187,7 +184,6 @@ pub fn preference(issues: &mut Issues, at: &At<'_>, wire: wire::Preference) -> B
     })
 }
 
-/// Towards answers.
 #[must_use]
 pub fn preference_out(model: &Preference) -> wire::Preference {
     wire::Preference {
@@ -205,7 +201,6 @@ pub fn add_counts(backlog: &mut wire::Backlog, counts: &LineCounts) {
     backlog.backing_off = backlog.backing_off.saturating_add(counts.backing_off);
 }
 
-/// Towards the model.
 pub fn tenant_spec(issues: &mut Issues, wire: &wire::Tenant, id: &TenantId) -> TenantSpec {
     let root = At::Root;
     same_as_path(
@@ -234,7 +229,6 @@ pub fn tenant_spec(issues: &mut Issues, wire: &wire::Tenant, id: &TenantId) -> T
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn tenant_out(row: &Tenant) -> wire::Tenant {
     wire::Tenant {
@@ -262,7 +256,6 @@ pub(crate) fn tenant_spec_out(spec: &TenantSpec) -> wire::Tenant {
     }
 }
 
-/// Towards answers.
 #[must_use]
 pub fn usage_out(row: &Tenant, usage: &TenantUsage) -> wire::TenantUsage {
     wire::TenantUsage {
@@ -293,7 +286,6 @@ pub fn key_limits(
     )
 }
 
-/// Towards answers.
 #[must_use]
 pub fn key_out(key: &str, state: &KeyState, leased: u64) -> wire::KeyLimits {
     wire::KeyLimits {

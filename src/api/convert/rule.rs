@@ -220,7 +220,6 @@ pub(crate) fn dates(
     dates
 }
 
-/// Towards answers.
 #[must_use]
 pub fn rule_out(model: &RuleSpec) -> wire::Rule {
     let mut out = wire::Rule {
@@ -271,7 +270,6 @@ pub fn warnings(compiled: &Compiled, now: Timestamp) -> Vec<wire::Warning> {
         .collect()
 }
 
-/// Towards answers.
 #[must_use]
 pub fn preview_out(preview: calendar::Preview) -> wire::PreviewResult {
     wire::PreviewResult {

@@ -211,7 +211,6 @@ pub struct Shown<'a> {
     pub warnings: Vec<wire::Warning>,
 }
 
-/// Towards answers.
 #[must_use]
 pub fn schedule_out(row: &Schedule, status: &ScheduleStatus, shown: Shown<'_>) -> wire::Schedule {
     wire::Schedule {

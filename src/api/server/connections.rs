@@ -33,7 +33,6 @@ const ROOM_LOOK: Duration = Duration::from_millis(100);
 /// Of the connections that may be closed for a new one, one in so many is, so that a flood costs few looks.
 const CLOSED_SHARE: usize = 256;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     open: Mutex<Open>,

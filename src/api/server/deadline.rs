@@ -28,7 +28,6 @@ const AHEAD_MAX: usize = 64 * 1024;
 /// Most bytes of a refused request that are read on for.
 const LINGER_BYTES: usize = 64 << 20;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Timed<S> {
     inner: S,

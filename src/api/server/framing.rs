@@ -11,7 +11,6 @@ use punctual_base::width;
 /// Longest begin of a line that is looked at: the name of a header, and a length.
 const LINE_KEPT: usize = 64;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Framing {
     part: Part,

@@ -49,7 +49,6 @@ impl Habits {
     }
 }
 
-/// See the module.
 pub(super) struct Crew {
     nodes: Arc<Nodes>,
     habits: Habits,

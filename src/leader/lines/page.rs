@@ -45,7 +45,7 @@ type Seen = BTreeMap<Vec<u8>, (LineValue, usize)>;
 /// Reads a page. Blocks on the disk.
 ///
 /// # Errors
-/// Any [`Fault`] of reading or decoding.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn read(
     view: &dyn View,
     queue: QueueNo,

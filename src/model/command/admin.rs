@@ -212,7 +212,7 @@ pub struct SetPause {
     pub ramp: Option<Millis>,
 }
 
-/// Settings of the cluster; `None` leaves one as it is.
+/// Settings of the cluster; `None` leaves one as it is. Nothing proposes it now, but a number of the format is read for ever.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutSettings {
     /// Zone data release used for planning.

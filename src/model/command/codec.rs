@@ -207,71 +207,69 @@ fn read_body<T: DeserializeOwned>(
 /// The one table of commands, for every dispatch over all of them: `commands!(with)` calls the macro `with` with a line
 /// for each.
 ///
-/// A line is number and version in the format, for ever; the variant and its struct; and how much apply has to do for
-/// it, in items (each some rows), by which the leader closes its entries.
+/// A line is number and version in the format, for ever; then the variant and its struct.
 #[macro_export]
 macro_rules! commands {
     ($with:ident) => {
         $with! {
-            1, 1: Admin(AdminCommand::TakeOffice(TakeOffice)), |_| 1;
-            130, 1: Admin(AdminCommand::CorrectClock(CorrectClock)), |_| 1;
-            2, 1: Admin(AdminCommand::AdvanceWatermarks(AdvanceWatermarks)), |_| 1;
-            3, 1: Admin(AdminCommand::AdvanceRetention(AdvanceRetention)), |_| 1;
-            4, 1: Admin(AdminCommand::PutTenant(PutTenant)), |_| 1;
-            110, 1: Admin(AdminCommand::DeleteTenant(DeleteTenant)), |_| 1;
-            111, 1: Admin(AdminCommand::PutFeed(PutFeed)), |_| 1;
-            5, 1: Admin(AdminCommand::PutQueue(PutQueue)), |_| 1;
-            6, 1: Admin(AdminCommand::DeleteQueue(DeleteQueue)), |_| 1;
-            7, 1: Admin(AdminCommand::PutKey(PutKey)), |_| 1;
-            120, 1: Admin(AdminCommand::PromoteParked(PromoteParked)), |_| 1;
-            121, 1: Admin(AdminCommand::PutThrottle(PutThrottle)), |_| 1;
-            8, 1: Admin(AdminCommand::SetPause(SetPause)), |_| 1;
-            9, 1: Admin(AdminCommand::PutSettings(PutSettings)), |_| 1;
-            10, 1: Admin(AdminCommand::RaiseLevel(RaiseLevel)), |_| 1;
-            12, 1: Admin(AdminCommand::PutToken(PutToken)), |_| 1;
-            13, 1: Admin(AdminCommand::RevokeToken(RevokeToken)), |_| 1;
-            14, 1: Admin(AdminCommand::NoteAccess(NoteAccess)), |c| 1 + c.used.len() + c.denied.len();
-            18, 1: Admin(AdminCommand::PutBrake(PutBrake)), |_| 1;
-            20, 1: Schedule(ScheduleCommand::Put(PutSchedule)), |_| 1;
-            21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule)), |_| 1;
-            22, 1: Schedule(ScheduleCommand::Pause(PauseSchedule)), |_| 1;
-            23, 1: Schedule(ScheduleCommand::Resume(ResumeSchedule)), |c| 1 + c.steps.len();
-            131, 1: Schedule(ScheduleCommand::Retime(RetimeSchedule)), |_| 1;
-            24, 1: Schedule(ScheduleCommand::Trigger(TriggerSchedule)), |_| 1;
-            25, 1: Schedule(ScheduleCommand::Fire(FireOccurrences)), |c| 1 + c.steps.len();
-            26, 1: Schedule(ScheduleCommand::Remove(RemoveSchedule)), |_| 1;
-            100, 1: Schedule(ScheduleCommand::PutCalendar(PutCalendar)), |_| 1;
-            101, 1: Schedule(ScheduleCommand::PutZones(PutZones)), |_| 1;
-            102, 1: Schedule(ScheduleCommand::Replan(ReplanSchedules)), |c| 1 + c.items.len();
-            40, 1: Execution(ExecutionCommand::Submit(SubmitExecution)),
-                |c| match &c.after { Some(after) => 1 + after.executions.len(), None => 1 };
-            41, 1: Execution(ExecutionCommand::Cancel(CancelExecution)), |_| 1;
-            42, 1: Execution(ExecutionCommand::Delete(DeleteExecution)), |_| 1;
-            43, 1: Execution(ExecutionCommand::ProcessDue(ProcessDue)), |c| c.items.len();
-            44, 1: Execution(ExecutionCommand::Replay(ReplayExecution)), |_| 1;
-            45, 1: Execution(ExecutionCommand::Reschedule(RescheduleExecution)), |_| 1;
-            60, 1: Lease(LeaseCommand::Grant(GrantLeases)), |c| c.items.len();
-            61, 1: Lease(LeaseCommand::Report(ReportLeases)), |c| c.items.len();
-            62, 1: Lease(LeaseCommand::Expire(ExpireLeases)), |c| c.items.len();
-            63, 1: Lease(LeaseCommand::Revoke(RevokeLeases)), |c| c.items.len();
-            140, 1: Control(ControlCommand::PutPlan(PutPlan)), |_| 100;
-            141, 1: Control(ControlCommand::PutPart(PutPlanPart)), |_| 10;
-            142, 1: Control(ControlCommand::Review(ReviewPlan)), |_| 1;
-            143, 1: Control(ControlCommand::Step(StepPlan)), |c| 1 + 2 * c.items.len();
-            144, 1: Control(ControlCommand::Force(ForceWrite)), |_| 1;
-            145, 1: Admin(AdminCommand::EndHolds(EndHolds)), |c| 1 + 2 * c.names.len();
-            146, 1: Control(ControlCommand::ReportStep(ReportStep)), |_| 4;
-            147, 1: Control(ControlCommand::RecordScan(RecordScan)), |c| 2 + 2 * c.suspects.len() + c.unmanaged.len();
-            148, 1: Control(ControlCommand::Steer(SteerResource)), |_| 3;
-            80, 1: Operation(OperationCommand::Create(CreateOperation)), |_| 1;
-            81, 1: Operation(OperationCommand::Steer(SteerOperation)), |_| 1;
-            82, 1: Operation(OperationCommand::Step(StepOperation)), |c| 1 + c.items.len();
+            1, 1: Admin(AdminCommand::TakeOffice(TakeOffice));
+            130, 1: Admin(AdminCommand::CorrectClock(CorrectClock));
+            2, 1: Admin(AdminCommand::AdvanceWatermarks(AdvanceWatermarks));
+            3, 1: Admin(AdminCommand::AdvanceRetention(AdvanceRetention));
+            4, 1: Admin(AdminCommand::PutTenant(PutTenant));
+            110, 1: Admin(AdminCommand::DeleteTenant(DeleteTenant));
+            111, 1: Admin(AdminCommand::PutFeed(PutFeed));
+            5, 1: Admin(AdminCommand::PutQueue(PutQueue));
+            6, 1: Admin(AdminCommand::DeleteQueue(DeleteQueue));
+            7, 1: Admin(AdminCommand::PutKey(PutKey));
+            120, 1: Admin(AdminCommand::PromoteParked(PromoteParked));
+            121, 1: Admin(AdminCommand::PutThrottle(PutThrottle));
+            8, 1: Admin(AdminCommand::SetPause(SetPause));
+            9, 1: Admin(AdminCommand::PutSettings(PutSettings));
+            10, 1: Admin(AdminCommand::RaiseLevel(RaiseLevel));
+            12, 1: Admin(AdminCommand::PutToken(PutToken));
+            13, 1: Admin(AdminCommand::RevokeToken(RevokeToken));
+            14, 1: Admin(AdminCommand::NoteAccess(NoteAccess));
+            18, 1: Admin(AdminCommand::PutBrake(PutBrake));
+            20, 1: Schedule(ScheduleCommand::Put(PutSchedule));
+            21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule));
+            22, 1: Schedule(ScheduleCommand::Pause(PauseSchedule));
+            23, 1: Schedule(ScheduleCommand::Resume(ResumeSchedule));
+            131, 1: Schedule(ScheduleCommand::Retime(RetimeSchedule));
+            24, 1: Schedule(ScheduleCommand::Trigger(TriggerSchedule));
+            25, 1: Schedule(ScheduleCommand::Fire(FireOccurrences));
+            26, 1: Schedule(ScheduleCommand::Remove(RemoveSchedule));
+            100, 1: Schedule(ScheduleCommand::PutCalendar(PutCalendar));
+            101, 1: Schedule(ScheduleCommand::PutZones(PutZones));
+            102, 1: Schedule(ScheduleCommand::Replan(ReplanSchedules));
+            40, 1: Execution(ExecutionCommand::Submit(SubmitExecution));
+            41, 1: Execution(ExecutionCommand::Cancel(CancelExecution));
+            42, 1: Execution(ExecutionCommand::Delete(DeleteExecution));
+            43, 1: Execution(ExecutionCommand::ProcessDue(ProcessDue));
+            44, 1: Execution(ExecutionCommand::Replay(ReplayExecution));
+            45, 1: Execution(ExecutionCommand::Reschedule(RescheduleExecution));
+            60, 1: Lease(LeaseCommand::Grant(GrantLeases));
+            61, 1: Lease(LeaseCommand::Report(ReportLeases));
+            62, 1: Lease(LeaseCommand::Expire(ExpireLeases));
+            63, 1: Lease(LeaseCommand::Revoke(RevokeLeases));
+            140, 1: Control(ControlCommand::PutPlan(PutPlan));
+            141, 1: Control(ControlCommand::PutPart(PutPlanPart));
+            142, 1: Control(ControlCommand::Review(ReviewPlan));
+            143, 1: Control(ControlCommand::Step(StepPlan));
+            144, 1: Control(ControlCommand::Force(ForceWrite));
+            145, 1: Admin(AdminCommand::EndHolds(EndHolds));
+            146, 1: Control(ControlCommand::ReportStep(ReportStep));
+            147, 1: Control(ControlCommand::RecordScan(RecordScan));
+            148, 1: Control(ControlCommand::Steer(SteerResource));
+            80, 1: Operation(OperationCommand::Create(CreateOperation));
+            81, 1: Operation(OperationCommand::Steer(SteerOperation));
+            82, 1: Operation(OperationCommand::Step(StepOperation));
         }
     };
 }
 
 macro_rules! kinds {
-    ($($kind:literal, $version:literal: $area:ident($enum:ident::$variant:ident($body:ident)), |$c:tt| $weight:expr;)*) => {
+    ($($kind:literal, $version:literal: $area:ident($enum:ident::$variant:ident($body:ident));)*) => {
         /// The numbers of all commands.
         pub const KINDS: &[u16] = &[$($kind),*];
 
@@ -305,16 +303,6 @@ macro_rules! kinds {
                     Some(envelope(origin, body.into()))
                 })*
                 _ => None,
-            }
-        }
-
-        impl Command {
-            /// How much apply has to do for it, in items.
-            #[must_use]
-            pub const fn weight(&self) -> usize {
-                match self {
-                    $(Self::$area($enum::$variant($c)) => $weight,)*
-                }
             }
         }
 

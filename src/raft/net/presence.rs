@@ -85,7 +85,6 @@ impl Standing {
 /// Who refuses this node for good, among those it has called.
 pub type Refusals = Arc<Mutex<BTreeMap<u64, Refusal>>>;
 
-/// See the module.
 #[derive(Clone)]
 pub struct Presence {
     /// This node.

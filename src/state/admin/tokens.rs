@@ -123,6 +123,10 @@ impl Apply for RevokeToken {
 
 /// Notes when tokens were used, and what was denied. What is beyond the bound is passed over.
 impl Apply for NoteAccess {
+    fn weight(&self) -> usize {
+        1 + self.used.len() + self.denied.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

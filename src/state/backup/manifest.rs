@@ -20,7 +20,6 @@ pub const FOLDER: &str = "state";
 const HEAD: &str = "punctual backup, format ";
 const FORMAT: &str = "1";
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// Name of the cluster.

@@ -16,7 +16,7 @@ impl Context<'_> {
     /// former due entry is out of the index. The caller writes the row.
     ///
     /// # Errors
-    /// Any [`Fault`].
+    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn offer(&mut self, execution: &mut Execution, line_at: Timestamp) -> Result<(), Fault> {
         execution.state = ExecutionState::Ready;
         execution.state_since = self.now;
@@ -132,7 +132,7 @@ impl Context<'_> {
     /// Moves an execution from its ready line to the parked line of its key (it was offered while the key had room).
     ///
     /// # Errors
-    /// Any [`Fault`].
+    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn park_ready(&mut self, execution: &mut Execution) -> Result<(), Fault> {
         self.withdraw(execution, true)?;
         execution.parked = true;
@@ -142,7 +142,7 @@ impl Context<'_> {
     /// Moves a parked execution into its ready line; the caller writes the row.
     ///
     /// # Errors
-    /// Any [`Fault`].
+    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn promote(&mut self, execution: &mut Execution) -> Result<(), Fault> {
         self.withdraw(execution, true)?;
         execution.parked = false;

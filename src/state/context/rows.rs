@@ -13,7 +13,7 @@ impl Context<'_> {
     /// Reads and decodes a row as the entry so far leaves it.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn get<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         self.txn
             .get(family, key)?
@@ -24,7 +24,7 @@ impl Context<'_> {
     /// A final execution with its class and bucket of history.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn final_execution(
         &self,
         tenant: TenantNo,

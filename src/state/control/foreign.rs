@@ -280,6 +280,10 @@ impl Registry<'_> {
 }
 
 impl Apply for SteerResource {
+    fn weight(&self) -> usize {
+        3
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

@@ -72,6 +72,10 @@ fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str 
 }
 
 impl Apply for PutPlan {
+    fn weight(&self) -> usize {
+        100
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }
@@ -133,6 +137,10 @@ impl Apply for PutPlan {
 }
 
 impl Apply for PutPlanPart {
+    fn weight(&self) -> usize {
+        10
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

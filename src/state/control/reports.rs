@@ -104,6 +104,10 @@ fn rest(context: &mut Context<'_>, provider: &str, span: Millis) -> Result<(), F
 }
 
 impl Apply for ReportStep {
+    fn weight(&self) -> usize {
+        4
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }
@@ -268,6 +272,10 @@ fn native(
 }
 
 impl Apply for RecordScan {
+    fn weight(&self) -> usize {
+        2 + 2 * self.suspects.len() + self.unmanaged.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

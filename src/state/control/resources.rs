@@ -27,6 +27,10 @@ use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
 impl Apply for StepPlan {
+    fn weight(&self) -> usize {
+        1 + 2 * self.items.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }
@@ -296,6 +300,10 @@ fn deletion(name: &ResourceName) -> Option<Command> {
 }
 
 impl Apply for EndHolds {
+    fn weight(&self) -> usize {
+        1 + 2 * self.names.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

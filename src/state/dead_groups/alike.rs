@@ -19,7 +19,6 @@ const TYPE_MAX: usize = 128;
 /// Bytes of a message that count, about.
 const MESSAGE_MAX: usize = 200;
 
-/// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Alike {
     /// Their queue: whoever reaches it may see them.

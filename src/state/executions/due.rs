@@ -20,6 +20,10 @@ use punctual_store::{Family, keys};
 /// The entry leaves the index either way: one whose owner does not have it was deleted when the
 /// owner moved.
 impl Apply for ProcessDue {
+    fn weight(&self) -> usize {
+        self.items.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

@@ -19,6 +19,13 @@ use punctual_store::{Family, keys};
 /// Creates an execution, or answers the one that stands for it already: by its chosen id (open, or
 /// final and still kept) or by its unique key. What exists is answered whatever the quotas say.
 impl Apply for SubmitExecution {
+    fn weight(&self) -> usize {
+        1 + self
+            .after
+            .as_ref()
+            .map_or(0, |after| after.executions.len())
+    }
+
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }

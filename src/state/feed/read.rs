@@ -36,7 +36,7 @@ pub enum Missed {
 /// The events behind `after` that `keep` wants. Blocks on the disk.
 ///
 /// # Errors
-/// Any [`Fault`] of reading or decoding.
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
 pub fn read(
     replica: &Replica,
     after: FeedPosition,

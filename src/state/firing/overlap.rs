@@ -53,7 +53,7 @@ pub fn judge(policy: OverlapPolicy, status: &ScheduleStatus) -> Result<bool, Exe
 /// Puts the newest open execution into the buffer, and lets those that the policy gives up for it go.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn enter(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -173,7 +173,7 @@ pub(crate) fn row(
 /// Starts the oldest buffered execution if nothing else of its schedule is open. The caller writes the status.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn start_next(
     context: &mut Context<'_>,
     tenant: TenantNo,
@@ -188,7 +188,7 @@ pub(crate) fn start_next(
 /// Starts every buffered execution, beside whatever is open. The caller writes the status.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn start_all(
     context: &mut Context<'_>,
     tenant: TenantNo,

@@ -41,7 +41,7 @@ pub(crate) fn lie_between(after: Timestamp, steps: &[Step], upto: Timestamp) -> 
 /// `max_occurrences` do not belong to the schedule: the rest is passed over.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn decide(
     context: &mut Context<'_>,
     schedule: &Schedule,

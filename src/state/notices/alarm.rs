@@ -71,7 +71,7 @@ pub(crate) fn remove(
 /// Carries out an entry of the due index whose time has come. Answers whether the schedule still had it.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn look(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     let Ok(id) = ScheduleId::new(&entry.id) else {
         return Ok(false);

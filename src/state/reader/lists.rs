@@ -92,7 +92,7 @@ impl Listing {
     /// Schedules of a tenant whose names begin with `beginning`, by name. `after` is the rest of a name.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn schedules(
         &self,
         (tenant, beginning): (TenantNo, &str),
@@ -126,7 +126,7 @@ impl Listing {
     /// schedule.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn generations(
         &self,
         tenant: TenantNo,
@@ -162,7 +162,7 @@ impl Listing {
     /// Open executions of a tenant before `before`, by id, newest first.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn open_executions(
         &self,
         tenant: TenantNo,
@@ -201,7 +201,7 @@ impl Listing {
     /// for among the tenant's, from the place where ids are older than the present schedule.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn open_executions_of(
         &self,
         tenant: TenantNo,
@@ -246,7 +246,7 @@ impl Listing {
     /// Final executions of a tenant before `before`, by id, newest first.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn final_executions(
         &self,
         tenant: TenantNo,
@@ -261,7 +261,7 @@ impl Listing {
     /// write with its next occurrence: it stands where it will stand then, so that pages go on in any case.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn ledger(
         &self,
         (tenant, schedule): (TenantNo, &ScheduleId),
@@ -299,7 +299,7 @@ impl Listing {
     /// Final executions of one schedule before `before`, newest nominal time first, found through its ledger.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn final_executions_of(
         &self,
         tenant: TenantNo,
@@ -348,7 +348,7 @@ impl Listing {
     /// A payload stored apart.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn body(&self, tenant: TenantNo, id: &ExecutionId) -> Result<Option<Vec<u8>>, Fault> {
         self.view.get(Family::Body, &keys::body(tenant, id))
     }
@@ -356,7 +356,7 @@ impl Listing {
     /// A row by key.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     fn row<T: Stored>(&self, family: Family, key: &[u8]) -> Result<Option<T>, Fault> {
         read(self.view.as_ref(), family, key)
     }

@@ -18,7 +18,7 @@ impl Reader<'_> {
     /// due index, however many schedules there are; where thousands of other entries stand in front, some may be missing.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn upcoming(
         &self,
         now: Timestamp,

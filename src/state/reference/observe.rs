@@ -31,7 +31,6 @@ use punctual_store::{Family, View, due, value};
 /// A place in a line: queue (ready) or key (parked), tenant, 9 − priority, time, id; with the hint of a ready one.
 type Place = (Result<u32, String>, u32, u8, Timestamp, String);
 
-/// See the module.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Observed {
     now: Timestamp,

@@ -44,7 +44,7 @@ impl Repeats {
     /// The answer to `item`.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub(super) fn answer(
         &mut self,
         context: &Context<'_>,

@@ -79,7 +79,7 @@ fn enter(
 /// person changed it. The caller writes the status row.
 ///
 /// # Errors
-/// Any [`Fault`].
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
 pub(crate) fn pause_itself(
     context: &mut Context<'_>,
     schedule: &Schedule,
@@ -113,6 +113,10 @@ pub(crate) fn pause_itself(
 
 /// Lets a schedule go on. The leader's own resume (the end of a timed pause) counts only when `until` has passed.
 impl Apply for ResumeSchedule {
+    fn weight(&self) -> usize {
+        1 + self.steps.len()
+    }
+
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }

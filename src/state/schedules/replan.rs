@@ -13,6 +13,10 @@ use punctual_model::command::schedules::{Replan, ReplanSchedules, Step};
 use punctual_model::schedule::ScheduleState;
 
 impl Apply for ReplanSchedules {
+    fn weight(&self) -> usize {
+        1 + self.items.len()
+    }
+
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
         None
     }

@@ -52,7 +52,7 @@ impl Listing {
     /// Deleted tenants that may still have audit records: about the latest [`EXAMINED_MAX`].
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn deleted_tenants(&self) -> Result<Vec<DeletedTenant>, Fault> {
         let mut found = Vec::new();
         for bucket in kept_buckets(&self.cluster, audit::class(), self.now) {
@@ -80,7 +80,7 @@ impl Listing {
     /// Audit records in `range` that `keep` wants, from `position` (of an earlier page) on.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn audit(
         &self,
         range: &AuditRange,

@@ -15,7 +15,7 @@ impl Listing {
     /// The groups of a tenant's dead letters, largest first, and whether that is all of them.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn dead_groups(&self, tenant: TenantNo) -> Result<(Vec<(u64, DeadGroup)>, bool), Fault> {
         let mut rows: Vec<(u64, DeadGroup)> = Vec::new();
         let (mut fault, mut is_whole) = (None, true);

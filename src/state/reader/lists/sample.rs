@@ -11,7 +11,7 @@ impl Listing {
     /// Shows `visit` the first `most` names of a tenant's schedules.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn schedule_names(
         &self,
         tenant: TenantNo,

@@ -11,7 +11,6 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_store::{Family, keys, value};
 
-/// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct Search {
     /// What the id begins with. Positions of pages are the rest of an id.
@@ -50,7 +49,7 @@ impl Listing {
     /// Open executions where `search` looks, before `before`, by id, newest first.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn search_open(
         &self,
         tenant: TenantNo,
@@ -69,7 +68,7 @@ impl Listing {
     /// The same of final ones.
     ///
     /// # Errors
-    /// Any [`Fault`] of reading or decoding.
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
     pub fn search_final(
         &self,
         tenant: TenantNo,
