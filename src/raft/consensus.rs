@@ -14,7 +14,6 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 
-use super::clocks;
 use super::message::{Reply, Request};
 use super::node::{RaftNode, Shared};
 use super::replace::{exchange, namesakes};

@@ -118,15 +118,27 @@ pub fn kept_buckets(
     (oldest..=newest).rev()
 }
 
-/// Finds a final execution. `get` reads one key. A chosen id costs two reads, a minted one probes the kept buckets,
-/// newest first (absent keys are answered by filters).
+/// A class and one of its buckets.
+pub type Place = (RetentionClass, u32);
+
+/// All kept buckets, the likely ones first: those of the default spans before the others, and among either the newest.
+fn places(cluster: &ClusterState, now: Timestamp) -> Vec<Place> {
+    let usual = [KEEP_SUCCEEDED, KEEP_DEAD, KEEP_OTHER].map(RetentionClass::for_span);
+    let of = |class| kept_buckets(cluster, class, now).map(move |bucket| (class, bucket));
+    let mut all: Vec<Place> = RetentionClass::all().flat_map(of).collect();
+    all.sort_by_cached_key(|(class, bucket)| (!usual.contains(class), class.bucket(now) - bucket));
+    all
+}
+
+/// Finds a final execution. `get` reads one key. A chosen id costs two reads. A minted one is in one bucket at most: it is looked
+/// for in `near`, where bulk work found the one before it, and then in up to 320, the likely ones first.
 ///
 /// # Errors
 /// Any [`Fault`] of `get` or of decoding.
 pub fn find_final(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,
-    now: Timestamp,
+    (now, near): (Timestamp, Option<Place>),
     tenant: TenantNo,
     id: &ExecutionId,
 ) -> Result<Option<(RetentionClass, u32, FinalExecution)>, Fault> {
@@ -137,12 +149,11 @@ pub fn find_final(
         };
         return probe(get, cluster, RetentionClass(class), bucket, tenant, id);
     }
-    for class in RetentionClass::all() {
-        for bucket in kept_buckets(cluster, class, now) {
-            let found = probe(get, cluster, class, bucket, tenant, id)?;
-            if found.is_some() {
-                return Ok(found);
-            }
+    let others = std::iter::once_with(|| places(cluster, now)).flatten();
+    for (class, bucket) in near.into_iter().chain(others) {
+        let found = probe(get, cluster, class, bucket, tenant, id)?;
+        if found.is_some() {
+            return Ok(found);
         }
     }
     Ok(None)

@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
         let found = history::find_final(
             &mut |family, key| self.store.get(family, key),
             &self.resident.cluster,
-            self.now(),
+            (self.now(), None),
             tenant,
             id,
         )?;

@@ -30,13 +30,17 @@ impl Context<'_> {
         tenant: TenantNo,
         id: &ExecutionId,
     ) -> Result<Option<(RetentionClass, u32, FinalExecution)>, Fault> {
-        history::find_final(
+        let found = history::find_final(
             &mut |family, key| View::get(&self.txn, family, key),
             &self.state.cluster,
-            self.now,
+            (self.now, self.last_found.get()),
             tenant,
             id,
-        )
+        )?;
+        if let Some((class, bucket, _)) = found {
+            self.last_found.set(Some((class, bucket)));
+        }
+        Ok(found)
     }
 
     /// Encodes and writes a row.

@@ -94,6 +94,28 @@ fn again(world: &World, dead: &ExecutionId) -> ExecutionId {
 }
 
 #[test]
+fn a_dead_letter_is_found_in_few_reads_and_its_neighbour_in_one() {
+    let mut world = World::new();
+    let letter = dead(&mut world);
+    let find = |now, near| {
+        let mut reads = 0;
+        let get = &mut |family, key: &[u8]| {
+            reads += usize::from(family == punctual_store::Family::History);
+            punctual_store::View::get(&world.store, family, key)
+        };
+        let found =
+            crate::history::find_final(get, &world.state.cluster, (now, near), TENANT, &letter);
+        let (class, bucket, _) = found.expect("reads").expect("it is there");
+        (reads, (class, bucket))
+    };
+    let (reads, place) = find(world.now, None);
+    assert!(reads <= 3, "{reads}");
+    let later = world.now.plus(Millis::days(60));
+    assert_eq!(find(later, Some(place)), (1, place));
+    assert_eq!(find(later, Some((place.0, place.1 + 1))).1, place);
+}
+
+#[test]
 fn a_step_is_carried_out_once_in_the_name_of_who_asked() {
     let mut world = World::new();
     let letters = [dead(&mut world), dead(&mut world)];
