@@ -27,6 +27,20 @@ fn cpu_ms(pid: u32) -> Option<u64> {
     std::time::Duration::from(used).as_millis().try_into().ok()
 }
 
+/// The part of a node's processor time that RocksDB's threads for compaction took, in milliseconds.
+#[must_use]
+pub fn compaction_ms(pid: u32) -> u64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"));
+    let used = threads.into_iter().flatten().flatten().filter_map(|task| {
+        let stat = fs::read_to_string(task.path().join("stat")).ok()?;
+        let (_, fields) = stat.split_once("(rocksdb:low) ")?;
+        // User and system time, in hundredths of a second.
+        let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<u64>);
+        Some(10 * ticks.flatten().sum::<u64>())
+    });
+    used.sum()
+}
+
 fn rss_bytes(pid: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|l| l.starts_with("VmRSS:"))?;

@@ -7,9 +7,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::bench::drain::drain;
-use crate::bench::load::{check_batch, item, post, spread, submit_batches, wall_ms};
+use crate::bench::load::{check_batch, item, post, rfc3339, spread, submit_batches, wall_ms};
 use crate::bench::report::{per_item, percentiles};
-use crate::bench::workloads::{BATCHED, Meter, put_schedules, steady};
+use crate::bench::workloads::{BATCHED, Meter, put_schedules, put_schedules_of, steady};
 use crate::cluster::Cluster;
 use crate::http::Api;
 
@@ -104,6 +104,34 @@ pub async fn tenants(
         "100 tenants"
     };
     Ok((format!("W13 {count} due at one instant, {whose}"), figures))
+}
+
+/// W13 with schedules: nine in ten of `count` are one tenant's and fire at one instant. The others fire one after the other, in
+/// the ten seconds before it and the ten after it.
+///
+/// # Errors
+/// The first failed call.
+pub async fn hot_schedules(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
+    const HALF_MS: u64 = 10_000;
+    let (api, each) = (cluster.api()?, count / 20);
+    let due = wall_ms() + 5_000 + count as u64 / 4 + HALF_MS;
+    let hourly = |first| json!({"every": "1h", "anchor": rfc3339(first)});
+    put_schedules(&api, "w13", count - 2 * each, move |_| hourly(due)).await?;
+    for (tenant, from) in [("before", due - HALF_MS), ("beside", due)] {
+        let made = api.put(&format!("/v1/tenants/{tenant}"), &json!({})).await;
+        made?.success()?;
+        let rule = move |i| hourly(from + i as u64 * HALF_MS / each as u64);
+        put_schedules_of(&api, tenant, "w13", each, rule).await?;
+    }
+    if wall_ms() + HALF_MS > due {
+        return Err("loading took too long for this burst".into());
+    }
+    let (seen, _) = drain(&api, "w13", count, BATCHED, LONG).await?;
+    let mut figures = json!({});
+    for (tenant, late) in seen.by_tenant {
+        figures["lateness_ms"][tenant] = percentiles(late);
+    }
+    Ok((format!("W13 {count} schedules, one hot tenant"), figures))
 }
 
 /// Claims `count` leases of `queue`; answers the body that renews them.

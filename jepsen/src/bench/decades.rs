@@ -24,7 +24,8 @@ const SERIES: [(&str, &str, &str); 3] = [
 ];
 
 /// The costs beside 100 to a million (by `scale`) resting schedules and as many finished executions. The sizes take turns, and each
-/// figure is a median: a machine that changes its speed must not look like growth.
+/// figure is a median: a machine that changes its speed must not look like growth. Compaction comes in rare lumps, which a median hides
+/// or makes the rule: it is left out, and has a mean of its own.
 ///
 /// # Errors
 /// The first failed call.
@@ -45,11 +46,13 @@ pub async fn beside(
             of_one.push(sample(cluster).await?);
         }
     }
-    let line = |((_, size), mut of_one): (&(Cluster, usize), Vec<[f64; 3]>)| {
+    let line = |((_, size), mut of_one): (&(Cluster, usize), Vec<[Cost; 3]>)| {
         let mut figures = json!({"size": size});
         for (i, (field, ..)) in SERIES.into_iter().enumerate() {
-            of_one.sort_by(|a, b| a[i].total_cmp(&b[i]));
-            figures[field] = json!(of_one[TURNS / 2][i]);
+            of_one.sort_by(|a, b| a[i].own.total_cmp(&b[i].own));
+            figures[field] = json!(of_one[TURNS / 2][i].own.round());
+            let all: f64 = of_one.iter().map(|costs| costs[i].compaction).sum();
+            figures["compaction"][field] = json!((all / TURNS as f64).round());
         }
         (
             format!("W15 beside {size} resting and {size} finished"),
@@ -77,10 +80,22 @@ async fn fill(cluster: &Cluster, size: usize) -> Result<(), String> {
     .map(drop)
 }
 
+/// Microseconds an item.
+#[derive(Clone, Copy)]
+struct Cost {
+    own: f64,
+    compaction: f64,
+}
+
 /// In the order of [`SERIES`].
-async fn sample(cluster: &Cluster) -> Result<[f64; 3], String> {
+async fn sample(cluster: &Cluster) -> Result<[Cost; 3], String> {
     let api = cluster.api()?;
-    let cost = |figures: Value| figures["server_cpu_us_per_item"].as_f64().unwrap_or(0.0);
+    let cost = |figures: Value| {
+        let of = |name: &str| figures[name].as_f64().unwrap_or(0.0);
+        let compaction = of("compaction_us_per_item");
+        let own = of("server_cpu_us_per_item") - compaction;
+        Cost { own, compaction }
+    };
 
     submit_batches(&api, "held", 100, |_| None).await?;
     let held = hold(&api, "held", 0, 100).await?;
@@ -113,7 +128,7 @@ pub fn plot(points: &[Value]) -> String {
     let mut svg = String::from(
         "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 680 320' font-family='sans-serif' font-size='13' text-anchor='middle'>\n\
          <rect width='680' height='320' fill='white'/><path d='M30 260H510' stroke='gray'/>\n\
-         <text x='270' y='24' font-weight='bold'>Server CPU per execution, µs</text>\n\
+         <text x='270' y='24' font-weight='bold'>Server CPU per execution without compaction, µs</text>\n\
          <text x='270' y='305'>resting schedules, and as many finished executions</text>\n",
     );
     for (i, point) in points.iter().enumerate() {

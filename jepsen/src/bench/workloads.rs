@@ -31,6 +31,7 @@ const SINGLE_INSIDE: Shape = Shape {
 pub(super) struct Meter<'a> {
     cluster: &'a Cluster,
     cpu_ms: u64,
+    compaction_ms: u64,
     own_cpu_ms: u64,
     started: Instant,
 }
@@ -40,6 +41,7 @@ impl<'a> Meter<'a> {
         Self {
             cluster,
             cpu_ms: cluster.usage().cpu_ms,
+            compaction_ms: compaction_ms(cluster),
             own_cpu_ms: procfs::usage(std::process::id()).cpu_ms,
             started: Instant::now(),
         }
@@ -52,7 +54,9 @@ impl<'a> Meter<'a> {
             .max(1);
         let cpu_us = self.cluster.usage().cpu_ms.saturating_sub(self.cpu_ms) * 1_000;
         let own_ms = procfs::usage(std::process::id()).cpu_ms - self.own_cpu_ms;
+        let compaction_ms = compaction_ms(self.cluster).saturating_sub(self.compaction_ms);
         json!({
+            "compaction_us_per_item": per_item(compaction_ms * 1_000, items),
             // Both sides are slower on a slower machine, so this is what two machines can compare.
             "server_cpu_percent_of_client": cpu_us / 10 / own_ms.max(1),
             "rss_mib": self.cluster.usage().rss_bytes >> 20,
@@ -61,6 +65,11 @@ impl<'a> Meter<'a> {
             "server_cpu_us_per_item": per_item(cpu_us, items),
         })
     }
+}
+
+fn compaction_ms(cluster: &Cluster) -> u64 {
+    let pids = (0..cluster.size()).filter_map(|node| cluster.pid(node));
+    pids.map(procfs::compaction_ms).sum()
 }
 
 /// W1: creates executions due now, one a call with 64 in flight, then by batches of 500. W2: claims and completes them
@@ -257,6 +266,16 @@ pub async fn put_schedules(
     count: usize,
     rule: impl Fn(usize) -> Value + Send + Sync + 'static,
 ) -> Result<(), String> {
+    put_schedules_of(api, "default", prefix, count, rule).await
+}
+
+pub(super) async fn put_schedules_of(
+    api: &Api,
+    tenant: &'static str,
+    prefix: &str,
+    count: usize,
+    rule: impl Fn(usize) -> Value + Send + Sync + 'static,
+) -> Result<(), String> {
     const BATCH: usize = 500;
     let (api, prefix, rule) = (api.clone(), prefix.to_owned(), Arc::new(rule));
     spread(count.div_ceil(BATCH), 8, move |batch| {
@@ -272,8 +291,8 @@ pub async fn put_schedules(
                 })
                 .collect();
             let expected = items.len();
-            let path = "/v1/tenants/default/schedules:batch";
-            let answer = post(&api, path, &json!({"items": items})).await?;
+            let path = format!("/v1/tenants/{tenant}/schedules:batch");
+            let answer = post(&api, &path, &json!({"items": items})).await?;
             check_batch(&answer, expected)
         }
     })

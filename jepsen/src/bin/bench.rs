@@ -26,7 +26,7 @@ struct Options {
     #[arg(long, default_value_t = 1)]
     nodes: usize,
     /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15;
-    /// disturbances w16; an hour of full load w17; replan; replay (w10 with dead letters).
+    /// disturbances w16; an hour of full load w17; replan; replay (w10 with dead letters); hot (w13 with schedules).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -47,6 +47,13 @@ struct Options {
     /// Fail if a figure in this file is exceeded 1.5 times, in each of five tries.
     #[arg(long)]
     check: Option<PathBuf>,
+}
+
+impl Options {
+    /// By what the amounts of work are divided.
+    const fn scale(&self) -> usize {
+        if self.quick { 10 } else { 1 }
+    }
 }
 
 #[tokio::main]
@@ -125,8 +132,7 @@ async fn measure(
     workload: &str,
     mut print: impl FnMut((String, Value)),
 ) -> Result<(), String> {
-    let scale = if options.quick { 10 } else { 1 };
-    let settings = format!("{}\n{SETTINGS}", options.settings);
+    let (scale, settings) = (options.scale(), format!("{}\n{SETTINGS}", options.settings));
     // Each workload on a fresh cluster, so that none pays for another's data.
     let fresh = || Cluster::start(options.nodes, &settings);
     let sizes = |usual: usize, full: usize| {
@@ -178,6 +184,7 @@ async fn measure(
                 print(crowds::tenants(&fresh().await?, 500_000 / scale, one_is_hot).await?);
             }
         }
+        "hot" => print(crowds::hot_schedules(&fresh().await?, 100_000 / scale).await?),
         "w14" => print(crowds::renewals(&fresh().await?, 10_000 / scale).await?),
         "w15" => {
             let lines = decades::beside(options.nodes, &settings, scale).await?;
