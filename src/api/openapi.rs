@@ -288,6 +288,12 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
              method and path; bodies are compared as canonical JSON.",
         ));
     }
+    if route.id == "submitExecution" {
+        out.push((
+            "Prefer",
+            "`return=minimal`: a new execution is answered with `execution_id` alone, which is cheaper.",
+        ));
+    }
     if route.conditional {
         out.push((
             "If-Match",

@@ -11,7 +11,7 @@ queue, count, work_ms = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
 
 def submit(_: int) -> str:
     job: punctual.calls.SubmitExecution = {"kind": "work", "queue": queue, "payload": {"work_ms": work_ms}}
-    return client.submit_execution("default", job)["execution_id"]
+    return client.submit_execution("default", job, prefer="return=minimal")["execution_id"]
 
 
 with ThreadPoolExecutor(4) as callers:

@@ -1559,7 +1559,10 @@ export interface OperationFilter {
 
 /** Why something was not done. */
 export interface OperationObstacle {
-  /** A problem code, as the same call on one object would answer. */
+  /**
+   * A problem code, as the same call on one object would answer; or `executions_open`: what the operation made needs
+   * workers.
+   */
   code: string;
   /** For people. */
   detail: string;
@@ -4379,13 +4382,14 @@ export abstract class Calls {
       dry_run?: boolean | null;
       reason?: string | null;
       idempotency_key?: string;
+      prefer?: string;
     } = {},
   ): Promise<Execution> {
-    const { idempotency_key, ...query } = options;
+    const { idempotency_key, prefer, ...query } = options;
     return this.call(
       "POST",
       `/v1/tenants/${part(tenant)}/executions`,
-      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+      { body, query, headers: { "Idempotency-Key": idempotency_key, "Prefer": prefer } },
     );
   }
 

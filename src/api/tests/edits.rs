@@ -235,12 +235,12 @@ async fn a_repeat_is_answered_when_its_instant_has_passed_or_its_queue_is_gone()
         for (method, path, body) in calls {
             let answer = nodes.keyed(0, method, path, body, Some("K")).await;
             assert!(answer.status < 300, "{path}: {}", answer.body);
-            all.push((answer.status, answer.body["results"][0]["status"].clone()));
+            all.push((answer.status, answer.body["items"][0].clone()));
         }
         all
     };
     let first = answers().await;
-    assert_eq!(first[3].1, 201);
+    assert_eq!(first[3].1["result"]["status"], 201);
     nodes.good("DELETE /v1/queues/gone", &Value::Null).await;
     nodes.cluster.pass(180_000).await;
     assert_eq!(answers().await, first);

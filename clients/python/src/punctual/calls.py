@@ -1565,7 +1565,9 @@ class OperationObstacle(TypedDict):
     """Why something was not done."""
 
     code: str
-    """A problem code, as the same call on one object would answer."""
+    """A problem code, as the same call on one object would answer; or `executions_open`: what the operation made needs
+    workers.
+    """
     detail: str
     """For people."""
 
@@ -4854,6 +4856,7 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         idempotency_key: str | None = None,
+        prefer: str | None = None,
     ) -> Execution:
         """Submits work, to run now or later."""
         return self.call(
@@ -4861,7 +4864,7 @@ class Calls:
             f"/v1/tenants/{_part(tenant)}/executions",
             body,
             query={"dry_run": dry_run, "reason": reason},
-            headers={"Idempotency-Key": idempotency_key},
+            headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
 
     def delete_execution(
