@@ -2,7 +2,8 @@
 //!
 //! Purpose: read a bounded page behind the operation's cursor and make commands of what is on it. Callers: the office, as a
 //! job; `api`, to count what would be found. Nothing here is kept: the cursor is in the state.
-//! Invariant: what was created, changed by a person or dead-lettered after the operation was made is not found.
+//! Invariant: what was created, changed by a person or dead-lettered after the operation was made is not found, nor what came into
+//! a state of its filter since.
 
 use std::sync::Arc;
 
@@ -24,13 +25,15 @@ use punctual_model::operation::{BackfillRange, Operation, OperationAction, Opera
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::Found;
-use punctual_state::reader::lists::{Listing, PageOf, Selector, Size};
+use punctual_state::reader::lists::{self, Listing, PageOf, Selector, Size};
 use punctual_state::replica::Replica;
 
 /// Pages of rows that are looked at to count what matches.
 const PAGES_COUNTED: usize = 5;
-/// Schedules that one step updates: each may take its open executions to another queue.
-const UPDATES_MAX: usize = 10;
+/// Bytes of what one step deals with, payloads included: apply writes them once or twice more.
+const STEP_BYTES: usize = 512 * 1024;
+/// Rows that the items of one step take along, such as the open executions of a schedule that goes to another queue.
+const STEP_ROWS: usize = 1_000;
 /// Names that a count shows.
 const SAMPLE: u64 = 10;
 /// How long an occurrence that is due may take to be decided before its schedule is paused or deleted all the same.
@@ -58,6 +61,21 @@ impl Thing {
         match self {
             Self::Execution(found) => found.execution().id.to_string(),
             Self::Schedule(found) => found.0.id.to_string(),
+        }
+    }
+
+    /// How many other rows `action` may have to write for it.
+    fn rows(&self, action: OperationAction) -> usize {
+        let Self::Schedule(found) = self else {
+            return 0;
+        };
+        let (row, status) = &**found;
+        match action {
+            OperationAction::UpdateSchedules => status.open.len(),
+            OperationAction::DeleteSchedules => {
+                status.buffered.len() + width::to_usize(row.generation.min(100))
+            }
+            _ => 0,
         }
     }
 }
@@ -116,7 +134,7 @@ struct Search<'a> {
     listing: Listing,
     selector: Selector,
     tenant: TenantNo,
-    action: OperationAction,
+    spec: &'a OperationSpec,
     /// The operation, once there is one.
     made: Option<&'a Operation>,
 }
@@ -125,14 +143,14 @@ impl<'a> Search<'a> {
     fn new(
         replica: &Replica,
         tenant: TenantNo,
-        spec: &OperationSpec,
+        spec: &'a OperationSpec,
         made: Option<&'a Operation>,
     ) -> Self {
         Self {
             listing: Listing::of(replica),
             selector: Selector::new(&replica.resident(), spec.selection.clone(), None),
             tenant,
-            action: spec.action,
+            spec,
             made,
         }
     }
@@ -146,10 +164,14 @@ impl<'a> Search<'a> {
     ) -> Result<PageOf<Thing>, Fault> {
         let place = Some(cursor).filter(|cursor| !cursor.is_empty());
         let keep_execution = |found: &Found| self.takes(found) && keep();
-        let executions = match self.action {
+        let executions = match self.spec.action {
             OperationAction::Replay | OperationAction::Discard => {
+                let buckets = lists::Search {
+                    group: self.spec.selection.group,
+                    ..lists::Search::default()
+                };
                 self.listing
-                    .final_executions(self.tenant, place, size, keep_execution)?
+                    .search_final(self.tenant, &buckets, place, size, keep_execution)?
             }
             OperationAction::Cancel => {
                 self.listing
@@ -172,9 +194,14 @@ impl<'a> Search<'a> {
 
     fn takes(&self, found: &Found) -> bool {
         let fits = match found {
-            Found::Open(..) => true,
+            Found::Open(..) => {
+                let states = &self.spec.selection.states;
+                let had_one = |row: &Operation| states.contains(&found.state_at(row.created_at));
+                states.is_empty() || self.made.is_none_or(had_one)
+            }
             Found::Final(done) => {
-                let may_go = self.action == OperationAction::Discard || done.replayed_as.is_none();
+                let may_go =
+                    self.spec.action == OperationAction::Discard || done.replayed_as.is_none();
                 let was_there = |row: &Operation| done.finished_at <= row.created_at;
                 done.execution.state == ExecutionState::DeadLettered
                     && may_go
@@ -186,9 +213,14 @@ impl<'a> Search<'a> {
     }
 
     fn takes_schedule(&self, row: &Schedule, status: &ScheduleStatus) -> bool {
-        let fits = match self.action {
+        let fits = match self.spec.action {
             OperationAction::PauseSchedules => status.state == ScheduleState::Active,
-            OperationAction::ResumeSchedules => matches!(status.state, ScheduleState::Paused(_)),
+            OperationAction::ResumeSchedules => match &status.state {
+                ScheduleState::Paused(pause) => {
+                    self.made.is_none_or(|made| pause.since <= made.created_at)
+                }
+                _ => false,
+            },
             OperationAction::UpdateSchedules => {
                 !matches!(status.state, ScheduleState::Completed { .. })
             }
@@ -225,13 +257,20 @@ pub fn next_step(
         return making.backfill(range);
     }
     let search = Search::new(replica, row.tenant, &row.spec, Some(row));
-    let page = search.page(&row.cursor, Size::of(batch(row, now)), || true)?;
+    let size = Size {
+        bytes: STEP_BYTES,
+        payloads: true,
+        ..Size::of(batch(row, now))
+    };
+    let page = search.page(&row.cursor, size, || true)?;
     let count = page.items.len();
     let mut items = Vec::with_capacity(count);
+    let mut rows = 0;
     for thing in &page.items {
+        rows += thing.rows(row.spec.action);
         match making.item(thing) {
-            Some(item) => items.push(item),
-            None => break,
+            Some(item) if items.is_empty() || rows <= STEP_ROWS => items.push(item),
+            _ => break,
         }
     }
     let next = match (items.last(), items.len() == count) {
@@ -246,11 +285,7 @@ pub fn next_step(
 fn batch(row: &Operation, now: Timestamp) -> usize {
     let by_rate = width::to_usize(row.rate_at(now).div_ceil(10).into());
     let room = usize::try_from(row.room()).unwrap_or(usize::MAX);
-    let most = match row.spec.action {
-        OperationAction::UpdateSchedules => UPDATES_MAX,
-        _ => ITEMS_MAX,
-    };
-    by_rate.min(room).clamp(1, most)
+    by_rate.min(room).clamp(1, ITEMS_MAX)
 }
 
 /// What items are made with.

@@ -15,7 +15,7 @@ mod rows;
 pub use lines::{payload_len, ready_item};
 pub use memory::{Counted, DELETED_QUEUES_MAX, QUEUES_MAX, TENANTS_MAX, shift};
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use crate::resident::Resident;
@@ -66,8 +66,8 @@ pub struct Context<'a> {
     pub(crate) events: Vec<FeedEvent>,
     /// For the audit chain: owner and slot of each record.
     pub(crate) audited: Vec<((TenantNo, u32), AuditRecord)>,
-    /// Where this entry last found a final execution: a hint for the next.
-    last_found: Cell<Option<crate::history::Place>>,
+    /// Where this entry found final executions, the latest first: a hint for the next.
+    found_in: RefCell<Vec<crate::history::Place>>,
     position: Position,
     place: u32,
     slot: u32,
@@ -91,7 +91,7 @@ impl<'a> Context<'a> {
             granted: BTreeSet::new(),
             events: Vec::new(),
             audited: Vec::new(),
-            last_found: Cell::new(None),
+            found_in: RefCell::default(),
             position,
             place: 0,
             slot: 0,

@@ -79,6 +79,10 @@ pub(super) fn look_up_again(context: &Context<'_>, dead: &Execution) -> LookedUp
         .collect();
     for id in &mut executions {
         for _ in 0..REPLAYS_FOLLOWED {
+            // What is not in history takes longest to look for there.
+            if open(context, dead.tenant, id)?.is_some() {
+                break;
+            }
             let done = context.final_execution(dead.tenant, id)?;
             match done.and_then(|(_, _, done)| done.replayed_as) {
                 Some(replay) => *id = replay,

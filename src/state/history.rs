@@ -131,14 +131,14 @@ fn places(cluster: &ClusterState, now: Timestamp) -> Vec<Place> {
 }
 
 /// Finds a final execution. `get` reads one key. A chosen id costs two reads. A minted one is in one bucket at most: it is looked
-/// for in `near`, where bulk work found the one before it, and then in up to 320, the likely ones first.
+/// for in `near`, where bulk work found those before it, and then in up to 320, the likely ones first.
 ///
 /// # Errors
 /// Any [`Fault`] of `get` or of decoding.
 pub fn find_final(
     get: &mut GetRow<'_>,
     cluster: &ClusterState,
-    (now, near): (Timestamp, Option<Place>),
+    (now, near): (Timestamp, &[Place]),
     tenant: TenantNo,
     id: &ExecutionId,
 ) -> Result<Option<(RetentionClass, u32, FinalExecution)>, Fault> {
@@ -150,7 +150,7 @@ pub fn find_final(
         return probe(get, cluster, RetentionClass(class), bucket, tenant, id);
     }
     let others = std::iter::once_with(|| places(cluster, now)).flatten();
-    for (class, bucket) in near.into_iter().chain(others) {
+    for (class, bucket) in near.iter().copied().chain(others) {
         let found = probe(get, cluster, class, bucket, tenant, id)?;
         if found.is_some() {
             return Ok(found);

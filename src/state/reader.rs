@@ -63,6 +63,26 @@ impl Found {
             Self::Final(done) => done.execution.state,
         }
     }
+
+    /// The state that an open execution had at log time `at`, as far as its kept attempts tell.
+    #[must_use]
+    pub fn state_at(&self, at: Timestamp) -> ExecutionState {
+        let row = self.execution();
+        if matches!(self, Self::Open(_, Some(lease)) if lease.granted_at <= at) {
+            return ExecutionState::Leased;
+        }
+        if row.state_since <= at {
+            return row.state;
+        }
+        match row.attempts.iter().rfind(|last| last.leased_at <= at) {
+            Some(last) if last.ended_at > at => ExecutionState::Leased,
+            Some(last) if last.ended_at.plus(last.delay.unwrap_or_default()) > at => {
+                ExecutionState::BackingOff
+            }
+            None if row.attempts.is_empty() || row.due_at > at => ExecutionState::Waiting,
+            _ => ExecutionState::Ready,
+        }
+    }
 }
 
 impl Deref for Reader<'_> {
@@ -152,7 +172,7 @@ impl<'a> Reader<'a> {
         let found = history::find_final(
             &mut |family, key| self.store.get(family, key),
             &self.resident.cluster,
-            (self.now(), None),
+            (self.now(), &[]),
             tenant,
             id,
         )?;

@@ -271,7 +271,7 @@ impl World {
         history::find_final(
             &mut |family, key| self.store.get(family, key),
             &self.state.cluster,
-            (self.state.applied.now, None),
+            (self.state.applied.now, &[]),
             TENANT,
             id,
         )

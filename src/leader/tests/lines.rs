@@ -138,6 +138,32 @@ async fn others_pass_a_backlog_of(backlog: usize) {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn claims_read_nothing_of_what_has_ended_or_lies_ahead() {
+    let cluster = Cluster::new(32, 2);
+    cluster.elect(0);
+    let leader = cluster.leader().await;
+    submit_many(&leader, "work", 3_000, &template()).await;
+    let claim = a_claim(&worker("w"), "work", 100, Millis::secs(5));
+    let mut ended = 0;
+    while ended < 3_000 {
+        let claimed = leader.claim(claim.clone()).await.expect("an answer");
+        ended += claimed.leases.len();
+        let items = claimed.leases.iter().map(complete).collect();
+        leader.report(worker("w"), items).await.expect("an answer");
+    }
+    for _ in 0..3 {
+        submit(&leader, "work", START.plus(Millis::days(1)), 1_000).await;
+    }
+    submit(&leader, "work", START, 20).await;
+    let read = rows_read(&cluster);
+    cluster.elect(1);
+    let claimed = cluster.leader().await.claim(claim).await;
+    assert_eq!(claimed.expect("an answer").leases.len(), 20);
+    let read = rows_read(&cluster) - read;
+    assert!((20.0..=40.0).contains(&read), "{read} rows");
+}
+
 /// The first in line for the slot stands where no worker comes.
 #[tokio::test(start_paused = true)]
 async fn a_free_slot_goes_to_whoever_waits() {

@@ -4,7 +4,8 @@ use super::*;
 use punctual_base::ids::OperationId;
 use punctual_model::command::operations::{CreateOperation, Steer, SteerOperation};
 use punctual_model::operation::{
-    CancelMode, Operation, OperationAction, OperationSpec, OperationState, Selection,
+    CancelMode, ExecutionState, Operation, OperationAction, OperationSpec, OperationState,
+    Selection,
 };
 
 /// Begins an operation on all that is in queue `work`.
@@ -14,12 +15,22 @@ async fn begin(
     rate: u32,
     ramp: Millis,
 ) -> OperationId {
+    begin_in(leader, action, (rate, ramp), &[]).await
+}
+
+async fn begin_in(
+    leader: &Arc<Leader>,
+    action: OperationAction,
+    (rate, ramp): (u32, Millis),
+    states: &[ExecutionState],
+) -> OperationId {
     let create = CreateOperation {
         tenant: TenantId::default_tenant(),
         spec: OperationSpec {
             action,
             selection: Selection {
                 queue: Some("work".into()),
+                states: states.to_vec(),
                 ..Selection::default()
             },
             rate,
@@ -142,4 +153,39 @@ async fn a_ramp_begins_slowly_and_again_after_a_pause() {
         let steer = |to| envelope(SteerOperation { operation, to }.into());
         carry_out(&leader, [Steer::Pause, Steer::Resume].map(steer)).await;
     }
+}
+
+/// All five were waiting, and are ready by the time that the operation gets to most of them.
+#[tokio::test(start_paused = true)]
+async fn a_filter_on_states_means_those_of_the_beginning() {
+    use ExecutionState::{Ready, Waiting};
+    for (states, expected) in [(&[Ready][..], 0), (&[Waiting, Ready][..], 5)] {
+        let cluster = Cluster::one(9).await;
+        let leader = cluster.leader().await;
+        submit(&leader, "work", leader.now().plus(Millis::secs(2)), 5).await;
+        // The newest come first, and keep it busy meanwhile.
+        submit(&leader, "work", leader.now(), 4).await;
+        let id = begin_in(&leader, OperationAction::Cancel, (1, Millis::ZERO), states).await;
+        cluster.pass(15_000).await;
+        let ended = row(&cluster, id);
+        assert!(matches!(ended.state, OperationState::Done { .. }));
+        assert_eq!(ended.done, 4 + expected, "{states:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_is_shorter_where_payloads_are_large() {
+    let cluster = Cluster::one(10).await;
+    let leader = cluster.leader().await;
+    let template = JobTemplate {
+        payload: vec![b'1'; 200_000],
+        ..template()
+    };
+    let one = |_| submission(&queue("work"), leader.now(), template.clone());
+    carry_out(&leader, (0..10).map(one)).await;
+    let id = begin(&leader, OperationAction::Cancel, 1_000, Millis::ZERO).await;
+    cluster.pass(5_000).await;
+    let ended = row(&cluster, id);
+    assert_eq!(ended.done, 10);
+    assert!(ended.steps >= 5, "{} steps", ended.steps);
 }

@@ -30,15 +30,17 @@ impl Context<'_> {
         tenant: TenantNo,
         id: &ExecutionId,
     ) -> Result<Option<(RetentionClass, u32, FinalExecution)>, Fault> {
+        let mut near = self.found_in.borrow_mut();
         let found = history::find_final(
             &mut |family, key| View::get(&self.txn, family, key),
             &self.state.cluster,
-            (self.now, self.last_found.get()),
+            (self.now, &near),
             tenant,
             id,
         )?;
         if let Some((class, bucket, _)) = found {
-            self.last_found.set(Some((class, bucket)));
+            near.retain(|place| *place != (class, bucket));
+            near.insert(0, (class, bucket));
         }
         Ok(found)
     }

@@ -97,7 +97,7 @@ fn again(world: &World, dead: &ExecutionId) -> ExecutionId {
 fn a_dead_letter_is_found_in_few_reads_and_its_neighbour_in_one() {
     let mut world = World::new();
     let letter = dead(&mut world);
-    let find = |now, near| {
+    let find = |now, near: &[_]| {
         let mut reads = 0;
         let get = &mut |family, key: &[u8]| {
             reads += usize::from(family == punctual_store::Family::History);
@@ -108,11 +108,11 @@ fn a_dead_letter_is_found_in_few_reads_and_its_neighbour_in_one() {
         let (class, bucket, _) = found.expect("reads").expect("it is there");
         (reads, (class, bucket))
     };
-    let (reads, place) = find(world.now, None);
+    let (reads, place) = find(world.now, &[]);
     assert!(reads <= 3, "{reads}");
     let later = world.now.plus(Millis::days(60));
-    assert_eq!(find(later, Some(place)), (1, place));
-    assert_eq!(find(later, Some((place.0, place.1 + 1))).1, place);
+    assert_eq!(find(later, &[place]), (1, place));
+    assert_eq!(find(later, &[(place.0, place.1 + 1)]).1, place);
 }
 
 #[test]

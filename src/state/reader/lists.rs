@@ -243,20 +243,6 @@ impl Listing {
         })
     }
 
-    /// Final executions of a tenant before `before`, by id, newest first.
-    ///
-    /// # Errors
-    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
-    pub fn final_executions(
-        &self,
-        tenant: TenantNo,
-        before: Option<&[u8]>,
-        size: Size,
-        keep: impl FnMut(&Found) -> bool,
-    ) -> Result<PageOf<Found>, Fault> {
-        self.search_final(tenant, &Search::default(), before, size, keep)
-    }
-
     /// The ledger of a schedule before `before`, newest nominal time first. `lapsed` is what the schedule of `incarnation` will
     /// write with its next occurrence: it stands where it will stand then, so that pages go on in any case.
     ///

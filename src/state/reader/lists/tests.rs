@@ -122,7 +122,7 @@ fn a_page_reads_a_bounded_number_of_rows_even_if_it_finds_nothing() {
     );
     bounded(
         "final",
-        all.final_executions(TENANT, None, size, |_| false)
+        all.search_final(TENANT, &Search::default(), None, size, |_| false)
             .unwrap()
             .next,
     );
