@@ -11,12 +11,12 @@ mod alike;
 pub(crate) use alike::Alike;
 
 use crate::context::Context;
+use crate::history::Place;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::execution::{ExecutionState, FinalExecution};
 use punctual_model::history::DeadGroup;
-use punctual_model::retention::RetentionClass;
 use punctual_store::{Family, keys};
 
 /// Groups of one tenant in one bucket of history.
@@ -25,9 +25,6 @@ pub(crate) const GROUPS_MAX: u32 = 1_000;
 pub(crate) const OTHERS: u64 = 0;
 /// Dead letters that are no further apart belong to one run of them.
 const QUIET: Millis = Millis::hours(1);
-
-/// A bucket of history.
-type Place = (RetentionClass, u32);
 
 /// Counts a dead letter that is about to become history, and notes its group in it.
 ///

@@ -35,7 +35,7 @@ struct Options {
     /// Also the large sizes: 100,000 due at one instant and 5,000,000 resting schedules.
     #[arg(long)]
     full: bool,
-    /// How many schedules w5 loads; each million takes 400 MB of disk.
+    /// How many schedules w5 loads; each million takes some 200 MB of disk at rest.
     #[arg(long, default_value_t = 500_000)]
     resting: usize,
     /// More configuration for the nodes, as TOML; not for w8 to w10.

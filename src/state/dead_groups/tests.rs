@@ -6,6 +6,7 @@ use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_model::command::Command;
 use punctual_model::command::executions::{DeleteExecution, ExecutionCommand};
 use punctual_model::command::leases::ReportAction;
+use punctual_model::retention::RetentionClass;
 use punctual_store::value;
 
 fn groups(world: &World) -> Vec<(u64, DeadGroup)> {

@@ -23,6 +23,7 @@ pub use selector::{Selector, has_label};
 
 use std::sync::Arc;
 
+use crate::history::Place;
 use crate::reader::Found;
 use crate::reader::lists::merge::Bucket;
 use crate::reader::lists::page::{Filling, Weighed, weighed};
@@ -60,8 +61,6 @@ pub struct Listing {
 type Row = (Vec<u8>, Vec<u8>);
 /// Rows by the ends of their keys, with what was kept of them.
 type Rows<V> = Vec<(Vec<u8>, V)>;
-/// A bucket of a retention class.
-type Place = (RetentionClass, u32);
 
 impl Listing {
     /// The present image of `replica`.
