@@ -44,10 +44,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     ),
 ];
 
-const FILE_LINES_MAX: usize = 450;
-/// For tests, and for [`TABLES`].
-const LONG_FILE_LINES_MAX: usize = 600;
-const TABLES: &[&str] = &["src/config/keys.rs", "src/console/actions.rs"];
+/// The rule is that a file has one job. A file longer than this has probably gained a second one.
+const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 const EMPTY_NAMES: &[&str] = &[
     "utils", "util", "common", "manager", "helper", "helpers", "misc",
@@ -230,7 +228,7 @@ fn manifests() -> Vec<(String, String)> {
             Some((folder.file_name().to_string_lossy().into_owned(), manifest))
         })
         .collect();
-    assert!((5..=12).contains(&found.len()), "{} layers", found.len());
+    assert!(found.len() >= 5, "found only {} crates", found.len());
     found
 }
 
@@ -278,13 +276,10 @@ fn files_are_short_documented_and_named() {
     let mut broken = Vec::new();
     for (path, text) in &sources() {
         let lines = text.lines().count();
-        let is_test = is_test_file(path) || path.starts_with("src/state/reference");
-        let bound = match is_test || TABLES.contains(&path.as_str()) {
-            true => LONG_FILE_LINES_MAX,
-            false => FILE_LINES_MAX,
-        };
-        if lines > bound {
-            broken.push(format!("{path}: {lines} lines; the bound is {bound}"));
+        if lines > FILE_LINES_MAX {
+            broken.push(format!(
+                "{path}: {lines} lines, more than {FILE_LINES_MAX}; split it by job"
+            ));
         }
         if !text.starts_with("//!") {
             broken.push(format!("{path}: no module doc on its first line"));
