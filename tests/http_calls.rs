@@ -134,7 +134,7 @@ fn refusing(target: TcpListener) -> std::sync::mpsc::Receiver<String> {
 /// The line of the docs, with another address.
 #[test]
 fn slack_is_told_when_billing_fails() {
-    let docs = std::fs::read_to_string("docs/notices.md").expect("the docs");
+    let docs = std::fs::read_to_string("docs/guides/notifications.md").expect("the docs");
     let line = docs
         .lines()
         .find(|line| line.starts_with("punctual schedule set billing"));

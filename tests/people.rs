@@ -91,7 +91,8 @@ fn the_pages_on_feed_and_history_do_what_they_say() {
         let blocks = blocks.filter_map(|block| block.split_once("```"));
         blocks.map(|(code, _)| node.shell(code)).collect::<String>()
     };
-    let said = run(include_str!("../docs/feed.md")) + &run(include_str!("../docs/history.md"));
+    let said = run(include_str!("../docs/reference/change-feed.md"))
+        + &run(include_str!("../docs/reference/history.md"));
     for words in [
         "execution.created  default  welcome-17",
         "invoice-4711  cancelled",
@@ -116,7 +117,7 @@ fn the_pages_on_feed_and_history_do_what_they_say() {
 #[test]
 fn the_page_about_calendars_does_what_it_shows() {
     let (node, mut said) = (Node::start(), String::new());
-    for block in include_str!("../docs/calendars.md")
+    for block in include_str!("../docs/reference/calendars.md")
         .split("```console\n")
         .skip(1)
     {
@@ -256,7 +257,7 @@ fn the_commands_for_when_things_go_wrong_work() {
     let group = groups
         .split_whitespace()
         .find(|word| word.len() == 16 && word.chars().all(|c| c.is_ascii_hexdigit()));
-    let page = include_str!("../docs/when-things-go-wrong.md");
+    let page = include_str!("../docs/guides/troubleshooting.md");
     let blocks = page.split("```sh\n").skip(1);
     let blocks = blocks.filter_map(|block| Some(block.split_once("```")?.0));
     let in_sentences = page

@@ -360,7 +360,8 @@ fn the_page_of_the_black_box_tests_names_each_file() {
 
 #[test]
 fn every_function_of_the_reading_lists_exists() {
-    let text = fs::read_to_string(root().join("docs/flows.md")).expect("docs/flows.md");
+    let text = fs::read_to_string(root().join("docs/internals/code-paths.md"))
+        .expect("docs/internals/code-paths.md");
     let sources = sources();
     let named = text.split('`').filter_map(|code| code.split_once(".rs:"));
     let mut broken = Vec::new();
@@ -402,7 +403,7 @@ fn every_promise_and_every_fault_of_others_has_a_test_that_exists() {
 #[test]
 fn alerts_and_the_board_name_metrics_that_exist() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);
-    let all = read("docs/metrics.md");
+    let all = read("docs/reference/metrics.md");
     for path in [
         "config/monitoring/alerts.yml",
         "config/monitoring/grafana.json",

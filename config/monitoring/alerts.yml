@@ -1,5 +1,5 @@
 # Alerts for Prometheus: name this file under `rule_files`, and scrape /metrics of every node.
-# `page`: somebody should get up. `ticket`: look at it today. docs/metrics.md says what to do about each metric.
+# `page`: somebody should get up. `ticket`: look at it today. docs/reference/metrics.md says what to do about each metric.
 groups:
   - name: punctual
     rules:

@@ -1,4 +1,4 @@
-//! A provider with the HTTP contract of `docs/providers.md`, which misbehaves as a seed says and keeps a record.
+//! A provider with the HTTP contract of `docs/reference/providers.md`, which misbehaves as a seed says and keeps a record.
 //!
 //! Callers: tests, chaos runs, the binary `fault-server`. The fault of a write depends on the seed, the job's name and how many
 //! writes that job has had. An enabled job with `* * * * *` or `*/N * * * * *` runs by the wall clock: see [`FaultServer::runs`].

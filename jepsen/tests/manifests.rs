@@ -78,7 +78,7 @@ fn many(cluster: &Cluster, name: &str, count: usize) {
 #[tokio::test]
 async fn the_tutorial_works_as_it_is_written() {
     let cluster = Cluster::start(1, "").await.expect("a node");
-    let page = include_str!("../../docs/manifests.md");
+    let page = include_str!("../../docs/reference/manifests.md");
     let said = run(&cluster, &blocks(page, "```sh\n").collect::<String>());
     let shown = blocks(page, "```text\n").flat_map(|text| text.split('…'));
     for text in shown.chain([
@@ -91,7 +91,7 @@ async fn the_tutorial_works_as_it_is_written() {
     write(
         &cluster,
         "policy.yaml",
-        &blocks(include_str!("../../docs/approvals.md"), "```yaml\n").collect::<String>(),
+        &blocks(include_str!("../../docs/guides/approvals.md"), "```yaml\n").collect::<String>(),
     );
     run(&cluster, "punctual apply policy.yaml -c policies");
 }

@@ -1,4 +1,4 @@
-//! The commands of docs/operations.md, from nothing to an upgraded cluster, as somebody types them who knows only that page.
+//! The commands of docs/guides/deploy.md, from nothing to an upgraded cluster, as somebody types them who knows only that page.
 
 #![allow(
     clippy::expect_used,
@@ -24,7 +24,7 @@ const DONE: &str = "---- done";
 
 /// The commands below each heading of the section.
 fn steps() -> Vec<(String, String)> {
-    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
+    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/deploy.md");
     let page = std::fs::read_to_string(page).expect("the page");
     let section = page.split_once(SECTION).expect("the section").1;
     let section = section.split("\n## ").next().expect("its text");

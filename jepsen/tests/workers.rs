@@ -1,4 +1,4 @@
-//! Workers against a real node: the protocol as docs/worker.md writes it in curl, and `punctual worker` itself.
+//! Workers against a real node: the protocol as docs/reference/workers.md writes it in curl, and `punctual worker` itself.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
@@ -50,7 +50,7 @@ fn fill(command: &str, lease: &Value) -> String {
 async fn the_commands_of_the_documentation_do_what_it_says() {
     let cluster = Cluster::start(1, "").await.expect("a node that starts");
     let url = cluster.url(0);
-    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/worker.md");
+    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/workers.md");
     let page = std::fs::read_to_string(page).expect("the page");
     let lines = commands(&page, "## The protocol in curl");
     let find = |what: &str| lines.iter().find(|l| l.contains(what)).expect(what).clone();

@@ -3,7 +3,7 @@
 //! Purpose: answer "which instants does this rule name" exactly, from 1970 to 2199, in every IANA
 //! zone, from one zone data release. Pure: no clock, no randomness, no environment.
 //! Callers: leader (planning), API and CLI (validation, preview). Only [`planner`] knows schedules.
-//! Invariants: see each module; the promises to users are in `docs/cron.md`.
+//! Invariants: see each module; the promises to users are in `docs/reference/schedules.md`.
 //!
 //! Reading order: `civil` (labels), `zone` and `zone_data` (offsets), `cron` (expressions), `fires`
 //! (clock changes), `interval`, `repeat`, `rrule`, `instant` (the other rules), `compiled` and

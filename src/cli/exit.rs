@@ -61,11 +61,14 @@ mod tests {
 
     #[test]
     fn the_table_in_the_documentation_is_this_one() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/cli.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/command-line.md");
         let text = std::fs::read_to_string(path).unwrap();
         for (number, about) in TABLE {
             let row = format!("| {number} | {about} |");
-            assert!(text.contains(&row), "docs/cli.md lacks: {row}");
+            assert!(
+                text.contains(&row),
+                "docs/guides/command-line.md lacks: {row}"
+            );
         }
     }
 }

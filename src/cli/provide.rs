@@ -15,7 +15,7 @@ use punctual_client::worker;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Carry out steps and scans at pg_cron, in /etc/cron.d or over HTTP. See docs/providers.md.
+    /// Carry out steps and scans at pg_cron, in /etc/cron.d or over HTTP. See docs/reference/providers.md.
     Run {
         /// TOML with one table for each provider.
         #[arg(long, value_name = "FILE")]

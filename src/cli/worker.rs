@@ -71,7 +71,7 @@ pub(super) struct Run {
     #[arg(long, value_parser = mail_program, value_name = "PROGRAM")]
     #[arg(requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     mail_with: Option<String>,
-    /// Make the HTTP calls that `--post` and `--get` of `schedule put` ask for. See docs/worker.md.
+    /// Make the HTTP calls that `--post` and `--get` of `schedule put` ask for. See docs/reference/workers.md.
     #[arg(long, conflicts_with_all = ["command", "shell", "run_payload_commands", "kinds"])]
     http: bool,
     /// A host that may be called, such as api.example.com or '*.example.com'; may be given several times (default: any, for the

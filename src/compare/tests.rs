@@ -135,10 +135,16 @@ fn a_comparison_that_ends_early_says_how_far_it_went() {
 
 #[test]
 fn the_reasons_in_the_documentation_are_these() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/cli.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/docs/guides/migrate-from-others.md"
+    );
     let text = std::fs::read_to_string(path).unwrap();
     for reason in Reason::ALL {
         let row = format!("| `{}` | {} |", reason.as_str(), reason.detail());
-        assert!(text.contains(&row), "docs/cli.md lacks: {row}");
+        assert!(
+            text.contains(&row),
+            "docs/guides/migrate-from-others.md lacks: {row}"
+        );
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn object(node: &Node, account: &mut Account<'_>) {
     let mut draft = Draft::default();
     let done = schedule(node, account.context, &mut draft);
     draft.keep(done);
-    account.note("a worker of yours calls the targets: the kind is eventbridge-target, the payload the Target (docs/import-others.md)");
+    account.note("a worker of yours calls the targets: the kind is eventbridge-target, the payload the Target (docs/guides/migrate-from-others.md)");
     account.settle(node.lines(), draft);
 }
 

@@ -38,7 +38,7 @@ pub(super) fn object(node: &Node, account: &mut Account<'_>) {
         Some("CronJob") => {
             let done = cron_job(node, account.context.time_zone, &mut draft);
             draft.keep(done);
-            account.note("a worker of yours creates the Jobs: the kind is kubernetes-job, the payload the Job (docs/import-others.md)");
+            account.note("a worker of yours creates the Jobs: the kind is kubernetes-job, the payload the Job (docs/guides/migrate-from-others.md)");
         }
         Some(kind) if !has_times => draft.leave_out(
             node.lines(),

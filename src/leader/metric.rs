@@ -1,7 +1,7 @@
 //! The form of the tables of metrics, and of the figures that fill them.
 //!
 //! Purpose: everything that is to be said about a metric stands in one row, from which `/metrics` and
-//! `docs/metrics.md` are written. Callers: [`crate::figures`] has the leader's table, `api` that of every node, and the
+//! `docs/reference/metrics.md` are written. Callers: [`crate::figures`] has the leader's table, `api` that of every node, and the
 //! writer. Invariant: a figure has a label for each name in its row, in that order.
 
 use prometheus_client::metrics::histogram::Histogram;

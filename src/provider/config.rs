@@ -41,7 +41,7 @@ pub fn read(text: &str) -> Result<Vec<Provider>, String> {
         format!("line {}: {}", before.split('\n').count(), error.message())
     })?;
     if tables.is_empty() {
-        return Err("names no provider; add a table such as [pg-main] with type and connection (docs/providers.md)".into());
+        return Err("names no provider; add a table such as [pg-main] with type and connection (docs/reference/providers.md)".into());
     }
     let each = |(name, table): (String, Table)| {
         provider(&name, table).map_err(|why| format!("[{name}]: {why}"))
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_example_of_the_docs_is_read() {
-        let page = include_str!("../../docs/providers.md");
+        let page = include_str!("../../docs/reference/providers.md");
         let example = page
             .split("```toml\n")
             .nth(1)

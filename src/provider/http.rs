@@ -1,4 +1,4 @@
-//! A service with the HTTP contract of `docs/providers.md`.
+//! A service with the HTTP contract of `docs/reference/providers.md`.
 //!
 //! Callers: `provider::attempt`. Invariant: no request is repeated, and no redirect is followed.
 

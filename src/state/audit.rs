@@ -29,7 +29,7 @@ pub(crate) fn class() -> RetentionClass {
     RetentionClass::for_span(Millis(limits::AUDIT_RETENTION_MS.max))
 }
 
-/// The chain after one more link: the `records` of the entry `token`. `docs/history.md` promises these bytes.
+/// The chain after one more link: the `records` of the entry `token`. `docs/reference/history.md` promises these bytes.
 #[must_use]
 pub fn follow(before: ChainPoint, token: u64, records: &[AuditRecord]) -> ChainPoint {
     let number = before.number.saturating_add(1);

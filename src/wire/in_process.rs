@@ -3,7 +3,7 @@
 //! Purpose: who had a scheduler inside the program holds these, and moves with one call each.
 //! Callers: programs that use the client; `cli` for its comparison with the `cron` crate.
 //! Invariant: a converted rule names the same wall-clock times as the schedule that it came from, up to the year 2100,
-//! where that crate ends. What differs is what this product promises: clock changes (`docs/cron.md`).
+//! where that crate ends. What differs is what this product promises: clock changes (`docs/reference/schedules.md`).
 
 #[cfg(feature = "chrono")]
 mod instant {

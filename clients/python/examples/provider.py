@@ -3,7 +3,7 @@
     python3 provider.py NAME FILE                                    # serves the provider NAME
     punctual provider test -- python3 provider.py test /tmp/jobs.db  # checks it
 
-For another system replace `read` and `write`. The contract is in docs/providers.md.
+For another system replace `read` and `write`. The contract is in docs/reference/providers.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-//! `scripts/chaos`: see `docs/chaos.md`.
+//! `scripts/chaos`: see `docs/guides/chaos-testing.md`.
 
 #![allow(
     clippy::print_stdout,
@@ -16,7 +16,7 @@ use jepsen::chaos::{network, run, soak};
 
 /// Breaks a Punctual cluster while clients use it, and checks what they saw.
 ///
-/// Exit code: 0 valid, 1 invalid, 2 unknown. More in docs/chaos.md.
+/// Exit code: 0 valid, 1 invalid, 2 unknown. More in docs/guides/chaos-testing.md.
 #[derive(Debug, Parser)]
 #[command(bin_name = "scripts/chaos", args_conflicts_with_subcommands = true)]
 struct Words {

@@ -5,7 +5,7 @@
 use clap::Parser;
 use jepsen::fault_server::{FaultServer, Faults};
 
-/// Serves the HTTP contract of docs/providers.md from memory until Ctrl-C. Fails if its callers broke the contract.
+/// Serves the HTTP contract of docs/reference/providers.md from memory until Ctrl-C. Fails if its callers broke the contract.
 #[derive(Parser)]
 struct Arguments {
     /// On loopback.

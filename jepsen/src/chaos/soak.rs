@@ -250,8 +250,11 @@ mod tests {
             names(&Nemesis::ordinary())
         );
         let soak: Vec<_> = (1..=60).map(|seed| drawn(seed, Workload::each())).collect();
-        let guide =
-            fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/chaos.md")).unwrap();
+        let guide = fs::read_to_string(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/guides/chaos-testing.md"
+        ))
+        .unwrap();
         for text in [
             CI.join(" ")
                 .replace("failover", "failover,kill-at-due,plans,moves"),

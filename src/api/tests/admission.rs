@@ -1,4 +1,4 @@
-//! Who goes next: keys, slots, ageing, preferences, unique keys. The examples are those of docs/limits.md.
+//! Who goes next: keys, slots, ageing, preferences, unique keys. The examples are those of docs/concepts/fairness.md.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(super) const KEY: &str = "/v1/tenants/default/keys/db";
 
 pub(super) fn of_the_page(heading: &str) -> Value {
     example(
-        include_str!("../../../docs/limits.md"),
+        include_str!("../../../docs/concepts/fairness.md"),
         &format!("## {heading}"),
     )
 }

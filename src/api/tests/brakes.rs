@@ -26,7 +26,10 @@ async fn the_brake_of_the_page_engages_is_seen_everywhere_and_opens() {
     for n in 0..20 {
         nodes.submit(&format!("e{n:02}")).await;
     }
-    let body = example(include_str!("../../../docs/brakes.md"), "PUT /v1/queues");
+    let body = example(
+        include_str!("../../../docs/guides/circuit-breakers.md"),
+        "PUT /v1/queues",
+    );
     nodes.good(&format!("PUT {BRAKE}"), &body).await;
     let run = async |max, what| {
         let items: Vec<_> = nodes

@@ -10,7 +10,7 @@ use crate::testing::each;
 async fn as_the_page_shows() -> Nodes {
     let nodes = Nodes::two(700).await;
     let batch = example(
-        include_str!("../../../docs/dependencies.md"),
+        include_str!("../../../docs/guides/dependencies.md"),
         "executions:batch",
     );
     nodes

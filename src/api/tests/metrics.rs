@@ -72,7 +72,10 @@ fn render() -> String {
 
 #[test]
 fn the_page_of_metrics_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/metrics.md"
+    );
     if std::env::var_os("PUNCTUAL_WRITE_REFERENCE").is_some() {
         std::fs::write(path, render()).unwrap();
     }

@@ -45,7 +45,10 @@ async fn ended(nodes: &Nodes, operation: &Value) -> Value {
 }
 
 fn of_the_page(mark: &str) -> Value {
-    example(include_str!("../../../docs/bulk-work.md"), mark)
+    example(
+        include_str!("../../../docs/guides/bulk-operations.md"),
+        mark,
+    )
 }
 
 /// The first block of JSON behind `mark` on a page of the docs.
@@ -56,7 +59,7 @@ pub(super) fn example(page: &str, mark: &str) -> Value {
     serde_json::from_str(block).expect("JSON")
 }
 
-/// The example of docs/bulk-work.md.
+/// The example of docs/guides/bulk-operations.md.
 #[tokio::test(start_paused = true)]
 async fn dead_letters_are_replayed_as_the_page_shows() {
     let nodes = Nodes::two(600).await;

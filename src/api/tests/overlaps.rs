@@ -136,7 +136,7 @@ async fn the_policies_of_the_page_are_taken() {
     node.ask("PUT", path, r#"{"rule":{"every":"1h"}}"#)
         .await
         .must(201);
-    for rest in include_str!("../../../docs/policies.md")
+    for rest in include_str!("../../../docs/concepts/schedule-policies.md")
         .split("echo '")
         .skip(1)
     {

@@ -1,11 +1,11 @@
-//! Checks every example in the tables of `docs/cron.md`.
+//! Checks every example in the tables of `docs/reference/schedules.md`.
 
 use super::*;
 use punctual_base::rule::{DayMatch, Dialect, DstGap, DstOverlap};
 
 /// The rows of the table that begins with the given header cells, code marks taken off.
 fn table(header: &[&str]) -> Vec<Vec<String>> {
-    let text = include_str!("../../../docs/cron.md");
+    let text = include_str!("../../../docs/reference/schedules.md");
     let cells = |line: &str| -> Vec<String> {
         let inner = line.trim().trim_start_matches('|').trim_end_matches('|');
         inner
@@ -16,7 +16,7 @@ fn table(header: &[&str]) -> Vec<Vec<String>> {
     let mut lines = text.lines().skip_while(|l| cells(l) != header);
     assert!(
         lines.next().is_some(),
-        "docs/cron.md has no table {header:?}"
+        "docs/reference/schedules.md has no table {header:?}"
     );
     let rows: Vec<_> = lines
         .skip(1)

@@ -35,7 +35,7 @@ fn excluded_in(year: u16, calendar: &CalendarSpec) -> String {
 
 #[test]
 fn the_rules_of_the_page_name_their_days() {
-    let page = include_str!("../../../docs/calendars.md");
+    let page = include_str!("../../../docs/reference/calendars.md");
     let rows = page
         .lines()
         .skip_while(|line| !line.ends_with("| in 2027 |"))

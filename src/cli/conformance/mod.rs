@@ -1,7 +1,7 @@
 //! `punctual worker test`: plays the hard cases of the lease protocol against a worker program of somebody's own.
 //!
 //! Callers: `cli::worker`. Each case has a worker process and two nodes for itself. `cases` is the table, `server` takes requests,
-//! `play` answers them. Nothing of the real server is in it: what is tested is what docs/worker.md tells workers to do.
+//! `play` answers them. Nothing of the real server is in it: what is tested is what docs/reference/workers.md tells workers to do.
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;

@@ -15,10 +15,13 @@ fn a_rule_is_compared_with_a_scheduler_inside_a_program_without_a_server() {
     let words = [&cron[..], &more].concat();
     let (code, out, err) = punctual("http://127.0.0.1:1", &words);
     assert_eq!((code, err.as_str()), (0, ""));
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/cli.md"));
+    let page = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/docs/guides/migrate-from-others.md"
+    ));
     assert!(
         page.unwrap().contains(&format!("```text\n{out}```")),
-        "docs/cli.md shows another:\n{out}"
+        "docs/guides/migrate-from-others.md shows another:\n{out}"
     );
     let (_, out, _) = punctual(
         "http://127.0.0.1:1",

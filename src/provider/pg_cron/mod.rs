@@ -79,7 +79,7 @@ impl PgCron {
         let said = error_of(&output);
         Err(match sqlstate(&said) {
             "42501" | "3F000" | "42P01" => format!(
-                "{said}; connect to pg_cron's database, with the grants of docs/providers.md"
+                "{said}; connect to pg_cron's database, with the grants of docs/reference/providers.md"
             ),
             _ => said,
         })

@@ -126,7 +126,7 @@ fn what_pruning_leaves_begins_at_an_anchor() {
     assert_eq!(world.rows(Family::Meta, b"h").len(), 1);
 }
 
-/// The expected value was computed from the words of `docs/history.md`, with another program.
+/// The expected value was computed from the words of `docs/reference/history.md`, with another program.
 #[test]
 fn the_hash_is_the_documented_one() {
     let record = AuditRecord {
