@@ -29,6 +29,11 @@ fn help_and_version_are_success_on_standard_output() {
     let (code, out, err) = run(&["--version"]);
     assert_eq!((code, err.as_str()), (Some(0), ""));
     assert!(out.starts_with("punctual "), "{out}");
+    for words in [&["schedule", "--version"][..], &["schedule", "list", "-V"]] {
+        let (code, out, _) = run(words);
+        assert_eq!(code, Some(0), "{words:?}");
+        assert!(out.contains(env!("CARGO_PKG_VERSION")), "{out}");
+    }
     let (code, out, _) = run(&["--help"]);
     assert_eq!(code, Some(0));
     assert!(

@@ -197,7 +197,7 @@ impl Tls {
     }
 
     /// Reads the files again. Says once what is wrong with them, however long it stays so.
-    fn look(&self) {
+    pub fn look(&self) {
         let now = self.files.read();
         let mut seen = self.seen.lock();
         if *seen == now {

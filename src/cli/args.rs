@@ -15,8 +15,8 @@ use super::{
 };
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp, duration};
-use punctual_client::{ApiToken, Authorities, Client, Options};
-use punctual_wire::{Instant, Pause, Span};
+use punctual_client::{ApiToken, Authorities, Call, Client, Error, Method, Options};
+use punctual_wire::{Instant, Pause, Span, Token};
 
 /// A distributed job scheduler.
 #[derive(Debug, Parser)]
@@ -25,6 +25,7 @@ use punctual_wire::{Instant, Pause, Span};
     version,
     about,
     after_help = exit::table(),
+    propagate_version = true,
     subcommand_required = true,
     arg_required_else_help = true
 )]
@@ -75,7 +76,7 @@ pub(super) struct Connection {
     )]
     pub(super) server: String,
 
-    /// Tenant of schedules and executions.
+    /// Tenant to work in. If omitted, a token that is limited to one tenant selects that tenant.
     #[arg(
         long,
         global = true,
@@ -157,6 +158,30 @@ impl Connection {
         ApiToken::read(&text).map(Some).map_err(wrong)
     }
 
+    /// Switches to the token's tenant if the token is limited to exactly one. For commands that were given no tenant.
+    pub(super) async fn use_tenant_of_token(&mut self, needs_server: bool) -> Result<(), Failure> {
+        if self.token()?.is_none() {
+            return Ok(());
+        }
+        let (client, call) = (self.client()?, Call::new(Method::Get, "/v1/tokens:self"));
+        let own = match needs_server {
+            true => client.call::<Token>(call).await,
+            false => client.call_once(call).await,
+        };
+        match own {
+            Ok(answer) => {
+                if let Some(only) = only_tenant(&answer.value, &client).await {
+                    self.tenant = only;
+                }
+                Ok(())
+            }
+            // The command would wait for the same servers a second time.
+            Err(error @ Error::Unavailable { .. }) if needs_server => Err(error.into()),
+            // The command's own request reports the problem.
+            Err(_) => Ok(()),
+        }
+    }
+
     pub(super) fn client(&self) -> Result<Client, Failure> {
         let options = Options {
             tenant: self.tenant.clone(),
@@ -166,6 +191,24 @@ impl Connection {
             try_timeout: Options::default().try_timeout.min(self.timeout),
         };
         Ok(Client::connect(&self.server, options)?.forcing(self.force_managed))
+    }
+}
+
+/// The tenant that `token` is limited to, if there is exactly one.
+async fn only_tenant(token: &Token, client: &Client) -> Option<String> {
+    match token.tenants.as_deref()? {
+        [name] if !name.ends_with('*') => Some(name.clone()),
+        _ => match client
+            .list_tenants(Some(2), None)
+            .await
+            .ok()?
+            .value
+            .items
+            .as_slice()
+        {
+            [only] => only.tenant.clone(),
+            _ => None,
+        },
     }
 }
 
@@ -204,7 +247,7 @@ pub(super) enum Noun {
     #[command(subcommand)]
     Throttle(throttle::Verb),
     /// Circuit breakers: keep work waiting while what it needs is down.
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "circuit-breaker")]
     Brake(brake::Verb),
     /// Who shares the cluster, with what bounds.
     #[command(subcommand)]
@@ -260,14 +303,35 @@ pub(super) enum Noun {
     ExecAs { user: String, command: Vec<String> },
 }
 
+impl Noun {
+    /// Whether the command works inside one tenant on a server.
+    pub(super) fn uses_tenant(&self) -> bool {
+        matches!(
+            self,
+            Self::Status
+                | Self::Bench(_)
+                | Self::Schedule(_)
+                | Self::Execution(_)
+                | Self::Operation(_)
+                | Self::Key(_)
+                | Self::Throttle(_)
+                | Self::Brake(_)
+                | Self::Calendar(_)
+                | Self::Preview(_)
+                | Self::Forecast(_)
+                | Self::Import(_)
+        )
+    }
+}
+
 /// Why, and how long, a queue, tenant, kind or the cluster is paused.
 #[derive(Debug, Args)]
 pub(super) struct PauseArgs {
     /// Why.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Resume by itself at this instant.
-    #[arg(long, value_name = "TIME")]
+    /// Resume automatically after a duration (2h), at a time of day (18:00) or at a timestamp.
+    #[arg(long, value_name = "TIME", value_parser = future)]
     until: Option<Instant>,
     /// Then come up to full speed in this time.
     #[arg(long, value_name = "DURATION", requires = "until")]
@@ -320,21 +384,47 @@ pub(super) fn past(text: &str) -> Result<Instant, String> {
     })
 }
 
+/// Reads a future time for clap: a timestamp, a duration from now, or the next time that this machine's clock shows so.
+pub(super) fn future(text: &str) -> Result<Instant, String> {
+    future_at(text, SystemClock.wall(), &jiff::tz::TimeZone::system()).ok_or_else(|| {
+        "write a duration (2h), a time of day (18:00) or a timestamp (2027-03-01T18:00:00Z)"
+            .to_owned()
+    })
+}
+
 fn past_at(text: &str, now: Timestamp, zone: &jiff::tz::TimeZone) -> Option<Instant> {
     if let Ok(ago) = duration::parse(text) {
         return Some(now.minus(ago).into());
     }
-    let Ok(time) = jiff::civil::Time::strptime("%H:%M", text) else {
-        return text.parse().ok();
-    };
-    let today = zone
-        .to_datetime(jiff::Timestamp::from_millisecond(now.millis()).ok()?)
-        .date();
+    match around(text, now, zone) {
+        Some(times) => times.into_iter().rfind(|at| *at <= now).map(Into::into),
+        None => text.parse().ok(),
+    }
+}
+
+fn future_at(text: &str, now: Timestamp, zone: &jiff::tz::TimeZone) -> Option<Instant> {
+    if let Ok(ahead) = duration::parse(text) {
+        return Some(now.plus(ahead).into());
+    }
+    match around(text, now, zone) {
+        Some(times) => times.into_iter().find(|at| *at > now).map(Into::into),
+        None => text.parse().ok(),
+    }
+}
+
+/// The time of day `text` yesterday, today and tomorrow.
+fn around(text: &str, now: Timestamp, zone: &jiff::tz::TimeZone) -> Option<Vec<Timestamp>> {
+    let time = jiff::civil::Time::strptime("%H:%M", text).ok()?;
+    let now = jiff::Timestamp::from_millisecond(now.millis()).ok()?;
+    let today = zone.to_datetime(now).date();
+    let days = [today.yesterday().ok()?, today, today.tomorrow().ok()?];
     let on = |day: jiff::civil::Date| zone.to_timestamp(day.to_datetime(time)).ok();
-    let both = [today, today.yesterday().ok()?].into_iter().filter_map(on);
-    both.map(|at| Timestamp::from_millis(at.as_millisecond()))
-        .find(|at| *at <= now)
-        .map(Into::into)
+    let times = days.into_iter().filter_map(on);
+    Some(
+        times
+            .map(|at| Timestamp::from_millis(at.as_millisecond()))
+            .collect(),
+    )
 }
 
 /// Reads `name=value` for clap.
@@ -348,6 +438,21 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_future_time_is_a_duration_the_next_time_of_day_or_a_timestamp() {
+        let now = Timestamp::parse_rfc3339("2026-03-02T08:00:00Z").unwrap();
+        let zone = jiff::tz::TimeZone::fixed(jiff::tz::offset(1));
+        for (text, meant) in [
+            ("2h", "2026-03-02T10:00:00Z"),
+            ("18:00", "2026-03-02T17:00:00Z"),
+            ("08:30", "2026-03-03T07:30:00Z"),
+            ("2027-01-01T00:00:00+02:00", "2026-12-31T22:00:00Z"),
+            ("soon", "nothing"),
+        ] {
+            assert_eq!(future_at(text, now, &zone), meant.parse().ok(), "{text}");
+        }
+    }
 
     #[test]
     fn a_time_of_day_is_the_last_one_that_has_passed() {

@@ -9,6 +9,7 @@ use super::notify::NotifyArgs;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::settings::{self, Write};
 use punctual_client::{BrakeOf, Client};
 use punctual_wire::Brake;
 
@@ -45,6 +46,14 @@ pub(super) struct Which {
 }
 
 impl Which {
+    fn path(&self, client: &Client) -> String {
+        match self.scope {
+            Scope::Queue => settings::path("/v1/queues", &self.name),
+            Scope::Kind => settings::path("/v1/kinds", &self.name),
+            Scope::Key => settings::key_path(client, &self.name),
+        }
+    }
+
     fn of(&self) -> BrakeOf<'_> {
         match self.scope {
             Scope::Queue => BrakeOf::Queue(&self.name),
@@ -75,6 +84,9 @@ pub(super) struct Put {
     ramp: Option<String>,
     #[command(flatten)]
     notify: NotifyArgs,
+    /// Show what would happen; change nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
@@ -87,7 +99,17 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             body.set("probe_every", put.probe_every);
             body.set("ramp", put.ramp);
             put.notify.lay_over(&mut body);
-            client.put_brake(put.which.of(), &body).await?
+            let write = Write {
+                path: format!("{}/brake", put.which.path(client)),
+                name: &put.which.name,
+                if_revision: None,
+                dry_run: put.dry_run,
+            };
+            let answer = write.put(&body, client, output).await?;
+            if output.is_json() {
+                return Ok(Code::Ok);
+            }
+            answer
         }
         Verb::Get(which) => client.get_brake(which.of()).await?,
         Verb::List(page) => {

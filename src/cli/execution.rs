@@ -27,7 +27,7 @@ use punctual_wire::{
 };
 
 /// Wait of a bare `--wait`.
-const WAIT: &str = "5m";
+pub(super) const WAIT: &str = "5m";
 
 /// Verbs of `execution`.
 #[derive(Debug, Subcommand)]
@@ -348,7 +348,7 @@ async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code
 }
 
 /// Long polls until the execution is final or the time is over.
-async fn wait_for(
+pub(super) async fn wait_for(
     execution: &str,
     wait: Duration,
     client: &Client,

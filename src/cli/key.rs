@@ -8,6 +8,7 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::settings::{self, Write};
 use punctual_client::Client;
 use punctual_wire::{KeyLimits, Rate};
 
@@ -23,6 +24,9 @@ pub(super) enum Verb {
         max_leased: Option<u32>,
         #[command(flatten)]
         rate: RateArgs,
+        /// Show what would happen; change nothing.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Show its limits, and what it holds back.
     Get {
@@ -58,8 +62,8 @@ pub(super) struct RateArgs {
 }
 
 impl RateArgs {
-    pub(super) fn lay_over(self, body: &mut Body) {
-        let (count, per) = self.rate.unzip();
+    pub(super) fn lay_over(&self, body: &mut Body) {
+        let (count, per) = self.rate.clone().unzip();
         body.set_in("rate", "count", count);
         body.set_in("rate", "per", per);
         body.set_in("rate", "burst", self.burst);
@@ -113,11 +117,19 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             key,
             max_leased,
             rate,
+            dry_run,
         } => {
             let mut body = Body::default();
             body.set("max_leased", max_leased);
             rate.lay_over(&mut body);
-            client.put_key(&key, &body).await?
+            let write = Write {
+                path: settings::key_path(client, &key),
+                name: &key,
+                if_revision: None,
+                dry_run,
+            };
+            write.put::<KeyLimits>(&body, client, output).await?;
+            return Ok(Code::Ok);
         }
         Verb::Get { key } => client.get_key(&key).await?,
         Verb::Pause { key, pause } => client.pause_key(&key, true, &pause.body()).await?,

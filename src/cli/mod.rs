@@ -11,6 +11,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 
 mod args;
@@ -20,6 +21,7 @@ mod bench;
 mod body;
 mod brake;
 mod calendar;
+mod changes;
 mod cluster;
 mod compare;
 mod completions;
@@ -51,6 +53,7 @@ mod queue;
 mod retry;
 mod schedule;
 mod serve;
+mod settings;
 mod status;
 mod store;
 mod tenant;
@@ -112,8 +115,11 @@ fn run(words: &[OsString]) -> ExitCode {
             true if !READS.contains(&verb(&matches)) => Err(Failure::usage(
                 "--watch is for commands that only read, such as list, get and status",
             )),
-            true => dispatch(arguments, output.on_a_new_screen()),
-            false => dispatch(arguments, &output),
+            true => in_tenant(arguments, &matches)
+                .and_then(|arguments| dispatch(arguments, output.on_a_new_screen())),
+            false => {
+                in_tenant(arguments, &matches).and_then(|arguments| dispatch(arguments, &output))
+            }
         };
         let code = done.unwrap_or_else(|failure| {
             let failure = if output.is_json() {
@@ -141,6 +147,17 @@ fn run(words: &[OsString]) -> ExitCode {
         )]
         std::thread::sleep(WATCH_PAUSE);
     }
+}
+
+/// Fills in the token's only tenant, unless `--tenant` or `PUNCTUAL_TENANT` names one.
+fn in_tenant(mut arguments: Arguments, matches: &ArgMatches) -> Result<Arguments, Failure> {
+    let is_named = matches.value_source("tenant") != Some(ValueSource::DefaultValue);
+    if !is_named && arguments.noun.uses_tenant() {
+        // An import can be previewed offline.
+        let needs_server = !matches!(arguments.noun, Noun::Import(_));
+        block_on(arguments.connection.use_tenant_of_token(needs_server))?;
+    }
+    Ok(arguments)
 }
 
 /// Whether the command has the exit codes of plans, even if its words are wrong: a typo must not read as "2: changes".

@@ -145,7 +145,8 @@ impl Filter {
 }
 
 fn state(word: &str) -> Result<ExecutionState, String> {
-    ExecutionState::from_word(word).ok_or_else(|| format!("one of {}", ExecutionState::words()))
+    punctual_api::handlers::executions::state_filter(word)
+        .ok_or_else(|| format!("use running, failed or one of {}", ExecutionState::words()))
 }
 
 /// How carefully.

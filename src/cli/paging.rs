@@ -1,6 +1,6 @@
 //! Lists over several pages.
 //!
-//! Callers: every `list`. Invariant: at most `limit` items are shown, and a cursor is printed when there are more.
+//! Callers: every `list`. Invariant: at most `limit` items are shown, and a note says when there are more.
 
 use clap::Args;
 
@@ -21,7 +21,7 @@ pub(super) struct PageArgs {
     /// Show all of them.
     #[arg(long, conflicts_with = "limit")]
     all: bool,
-    /// Continue behind an earlier list.
+    /// Continue an earlier list, from the next_cursor that `--output json` printed.
     #[arg(long, value_name = "CURSOR")]
     pub(super) cursor: Option<String>,
 }
@@ -104,8 +104,11 @@ where
         return Ok(());
     }
     output.table(headings, &rows);
-    if let Some(cursor) = cursor {
-        output.note(&format!("there are more: --all, or --cursor {cursor}"));
+    if cursor.is_some() {
+        let shown = rows.len();
+        output.note(&format!(
+            "showing the first {shown}; use --all or a higher --limit to see more"
+        ));
     }
     Ok(())
 }

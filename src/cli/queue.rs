@@ -13,14 +13,23 @@ use super::key::RateArgs;
 use super::occurrence::{millis, shown};
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use punctual_client::{Client, PutCondition};
+use super::settings::{self, Write};
+use punctual_client::Client;
 use punctual_wire::{Backlog, Queue};
 
 /// Verbs of `queue`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Create a queue or replace its settings.
+    /// Create a queue, or replace all of its settings. Omitted settings return to their defaults.
     Put(Put),
+    /// Change some settings of a queue and keep the others.
+    Set {
+        #[command(flatten)]
+        settings: Put,
+        /// Reset a setting to its default, such as rate, allowed_tenants or weights.billing. Repeatable.
+        #[arg(long, value_name = "FIELD")]
+        unset: Vec<String>,
+    },
     /// Show one.
     Get {
         /// Its name.
@@ -54,7 +63,7 @@ pub(super) enum Verb {
     },
 }
 
-/// What `queue put` is given.
+/// Arguments of `queue put` and `queue set`.
 #[derive(Debug, Args)]
 pub(super) struct Put {
     /// Its name.
@@ -95,7 +104,15 @@ pub(super) struct Put {
 
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
     match verb {
-        Verb::Put(put) => self::put(put, client, output).await?,
+        Verb::Put(put) => {
+            let body = put.body()?;
+            put.write().put::<Queue>(&body, client, output).await?;
+        }
+        Verb::Set { settings, unset } => {
+            let mut patch = settings.body()?;
+            settings::unset(&mut patch, &unset);
+            settings.write().set(&patch, client, output).await?;
+        }
         Verb::Get { queue } => {
             let answer = client.get_queue(&queue).await?;
             output.answer(&answer, |q| show(q, output));
@@ -118,34 +135,35 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     Ok(Code::Ok)
 }
 
-async fn put(put: Put, client: &Client, output: &Output) -> Result<(), Failure> {
-    let mut body = Body::from_file(put.file.as_deref())?;
-    body.set("max_pending", put.max_pending);
-    body.set("max_leased", put.max_leased);
-    body.set("max_leased_per_key", put.max_leased_per_key);
-    put.rate.lay_over(&mut body);
-    body.set("ageing", put.ageing);
-    body.set("allowed_tenants", put.allowed_tenants);
-    body.set("order", put.order);
-    for (tenant, weight) in &put.weights {
-        let weight: u32 = weight.parse().map_err(|_| {
-            Failure::usage(format!(
-                "--weight {tenant}={weight}: the weight is not a whole number"
-            ))
-        })?;
-        body.set_in("weights", tenant, Some(weight));
+impl Put {
+    fn body(&self) -> Result<Body, Failure> {
+        let mut body = Body::from_file(self.file.as_deref())?;
+        body.set("max_pending", self.max_pending);
+        body.set("max_leased", self.max_leased);
+        body.set("max_leased_per_key", self.max_leased_per_key);
+        self.rate.lay_over(&mut body);
+        body.set("ageing", self.ageing.clone());
+        body.set("allowed_tenants", self.allowed_tenants.clone());
+        body.set("order", self.order.clone());
+        for (tenant, weight) in &self.weights {
+            let weight: u32 = weight.parse().map_err(|_| {
+                Failure::usage(format!(
+                    "--weight {tenant}={weight}: the weight is not a whole number"
+                ))
+            })?;
+            body.set_in("weights", tenant, Some(weight));
+        }
+        Ok(body)
     }
-    let condition = put
-        .if_revision
-        .map_or(PutCondition::None, PutCondition::Revision);
-    let answer = client
-        .put_queue(&put.queue, &body, &condition, put.dry_run)
-        .await?;
-    output.answer(&answer, |_| {
-        let outcome = answer.outcome.as_deref().unwrap_or("stored");
-        output.line(&format!("{outcome} {}", put.queue));
-    });
-    Ok(())
+
+    fn write(&self) -> Write<'_> {
+        Write {
+            path: settings::path("/v1/queues", &self.queue),
+            name: &self.queue,
+            if_revision: self.if_revision.as_deref(),
+            dry_run: self.dry_run,
+        }
+    }
 }
 
 async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), Failure> {
@@ -187,6 +205,13 @@ fn show(queue: &Queue, output: &Output) {
         .rate
         .as_ref()
         .map(|r| serde_json::to_string(r).unwrap_or_default());
+    let allowed = queue
+        .allowed_tenants
+        .as_ref()
+        .map(|names| match names.is_empty() {
+            true => "none".to_owned(),
+            false => names.join(", "),
+        });
     let paused = status
         .paused
         .as_ref()
@@ -211,6 +236,7 @@ fn show(queue: &Queue, output: &Output) {
                 .unwrap_or_default(),
         ),
         ("rate", rate.unwrap_or_default()),
+        ("allowed tenants", allowed.unwrap_or_default()),
         ("open", backlog(&status.backlog)),
         ("revision", queue.revision.clone().unwrap_or_default()),
     ]);

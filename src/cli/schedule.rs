@@ -1,13 +1,16 @@
 //! `punctual schedule …`
 
-mod changes;
 mod define;
+
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use self::define::{Put, Set};
+use super::args::{future, span};
 use super::body::PayloadArgs;
+use super::execution::{WAIT, wait_for};
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
@@ -50,8 +53,8 @@ pub(super) enum Verb {
         /// Why.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
-        /// Resume by itself at this instant.
-        #[arg(long, value_name = "TIME")]
+        /// Resume automatically after a duration (2h), at a time of day (18:00) or at a timestamp.
+        #[arg(long, value_name = "TIME", value_parser = future)]
         until: Option<punctual_wire::Instant>,
     },
     /// Fire again.
@@ -118,6 +121,10 @@ pub(super) struct Trigger {
     /// Instead of the schedule's overlap policy, such as allow.
     #[arg(long, value_name = "POLICY", value_parser = word::<Overlap>)]
     overlap: Option<Overlap>,
+    /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
+          default_missing_value = WAIT, value_parser = span)]
+    wait: Option<Duration>,
     /// Why.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -156,7 +163,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             output.answer(&answer, |s| show(s, output));
         }
         Verb::Resume(resume) => self::resume(resume, client, output).await?,
-        Verb::Trigger(trigger) => self::trigger(trigger, client, output).await?,
+        Verb::Trigger(trigger) => return self::trigger(trigger, client, output).await,
         Verb::Backfill(range) => operation::backfill(range, client, output).await?,
         Verb::Explain { schedule } => {
             let answer = client.explain_schedule(&schedule).await?;
@@ -332,20 +339,22 @@ async fn resume(resume: Resume, client: &Client, output: &Output) -> Result<(), 
     Ok(())
 }
 
-async fn trigger(trigger: Trigger, client: &Client, output: &Output) -> Result<(), Failure> {
+async fn trigger(trigger: Trigger, client: &Client, output: &Output) -> Result<Code, Failure> {
     let body = TriggerSchedule {
         reason: trigger.reason,
         payload: trigger.payload.read()?,
         overlap: trigger.overlap,
     };
     let answer = client.trigger_schedule(&trigger.schedule, &body).await?;
-    output.answer(&answer, |r| {
-        output.line(&format!(
-            "execution {}",
-            r.execution_id.as_deref().unwrap_or("-")
-        ));
+    let id = answer.value.execution_id.as_deref();
+    if let Some((id, wait)) = id.zip(trigger.wait) {
+        output.note(&format!("triggered {id}; waiting"));
+        return wait_for(id, wait, client, output).await;
+    }
+    output.answer(&answer, |_| {
+        output.line(&format!("execution {}", id.unwrap_or("-")));
     });
-    Ok(())
+    Ok(Code::Ok)
 }
 
 async fn occurrences(

@@ -11,14 +11,23 @@ use super::failure::Failure;
 use super::key::RateArgs;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::settings::{self, Write};
 use punctual_client::Client;
 use punctual_wire::{Span, Tenant};
 
 /// Verbs of `tenant`. The option --tenant of other commands names the one that they work in.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Create a tenant or replace its settings.
+    /// Create a tenant, or replace all of its settings. Omitted settings return to their defaults.
     Put(Put),
+    /// Change some settings of a tenant and keep the others.
+    Set {
+        #[command(flatten)]
+        settings: Put,
+        /// Reset a setting to its default, such as max_leased or retention.succeeded. Repeatable.
+        #[arg(long, value_name = "FIELD")]
+        unset: Vec<String>,
+    },
     /// Show one.
     Get {
         /// Its name.
@@ -60,7 +69,7 @@ pub(super) struct Delete {
     dry_run: bool,
 }
 
-/// What `tenant put` is given.
+/// Arguments of `tenant put` and `tenant set`.
 #[derive(Debug, Args)]
 pub(super) struct Put {
     /// Its name.
@@ -91,11 +100,25 @@ pub(super) struct Put {
     /// The same for cancelled and expired ones.
     #[arg(long, value_name = "DURATION")]
     keep_other: Option<String>,
+    /// Only if it still has this revision.
+    #[arg(long, value_name = "REVISION")]
+    if_revision: Option<String>,
+    /// Show what would happen; change nothing.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
     match verb {
-        Verb::Put(put) => self::put(put, client, output).await?,
+        Verb::Put(put) => {
+            let body = put.body()?;
+            put.write().put::<Tenant>(&body, client, output).await?;
+        }
+        Verb::Set { settings, unset } => {
+            let mut patch = settings.body()?;
+            settings::unset(&mut patch, &unset);
+            settings.write().set(&patch, client, output).await?;
+        }
         Verb::Delete(delete) => self::delete(&delete, client, output).await?,
         Verb::Get { name } => {
             let answer = client.get_tenant(&name).await?;
@@ -120,22 +143,32 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     Ok(Code::Ok)
 }
 
-async fn put(put: Put, client: &Client, output: &Output) -> Result<(), Failure> {
-    let mut body = Body::from_file(put.file.as_deref())?;
-    body.set("weight", put.weight);
-    body.set("max_leased", put.max_leased);
-    put.rate.lay_over(&mut body);
-    body.set("schedules_max", put.schedules_max);
-    body.set("open_executions_max", put.open_executions_max);
-    body.set_in("retention", "succeeded", put.keep_succeeded);
-    body.set_in("retention", "dead_lettered", put.keep_dead_lettered);
-    body.set_in("retention", "other", put.keep_other);
-    let answer = client.put_tenant(&put.name, &body).await?;
-    output.answer(&answer, |_| {
-        let outcome = answer.outcome.as_deref().unwrap_or("stored");
-        output.line(&format!("{outcome} {}", put.name));
-    });
-    Ok(())
+impl Put {
+    fn body(&self) -> Result<Body, Failure> {
+        let mut body = Body::from_file(self.file.as_deref())?;
+        body.set("weight", self.weight);
+        body.set("max_leased", self.max_leased);
+        self.rate.lay_over(&mut body);
+        body.set("schedules_max", self.schedules_max);
+        body.set("open_executions_max", self.open_executions_max);
+        body.set_in("retention", "succeeded", self.keep_succeeded.clone());
+        body.set_in(
+            "retention",
+            "dead_lettered",
+            self.keep_dead_lettered.clone(),
+        );
+        body.set_in("retention", "other", self.keep_other.clone());
+        Ok(body)
+    }
+
+    fn write(&self) -> Write<'_> {
+        Write {
+            path: settings::path("/v1/tenants", &self.name),
+            name: &self.name,
+            if_revision: self.if_revision.as_deref(),
+            dry_run: self.dry_run,
+        }
+    }
 }
 
 async fn delete(delete: &Delete, client: &Client, output: &Output) -> Result<(), Failure> {

@@ -434,7 +434,10 @@ fn lists_follow_cursors_up_to_the_limit() {
     assert_eq!(code, 0);
     let ids: Vec<_> = out.lines().skip(1).map(|l| &l[..1]).collect();
     assert_eq!(ids, ["a", "b", "c"]);
-    assert!(err.contains("--cursor c2"), "{err}");
+    assert!(
+        err.contains("first 3; use --all") && !err.contains("c2"),
+        "{err}"
+    );
     assert!(server.request(0).0.contains("page_size=3"));
     assert!(server.request(1).0.contains("page_size=1&cursor=c1"));
 

@@ -2,6 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
+use super::args::future;
 use super::body::Body;
 use super::exit::Code;
 use super::failure::Failure;
@@ -9,6 +10,7 @@ use super::key::{RateArgs, shown_rate};
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use super::settings::{self, Write};
 use punctual_client::{Client, ThrottleOf};
 use punctual_wire::{Instant, Throttle};
 
@@ -26,9 +28,12 @@ pub(super) enum Verb {
         max_leased: Option<u64>,
         #[command(flatten)]
         rate: RateArgs,
-        /// End by itself at this instant.
-        #[arg(long, value_name = "TIME")]
+        /// End automatically after a duration (2h), at a time of day (18:00) or at a timestamp.
+        #[arg(long, value_name = "TIME", value_parser = future)]
         until: Option<Instant>,
+        /// Show what would happen; change nothing.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// Show one.
     Get(Which),
@@ -57,6 +62,16 @@ pub(super) struct Which {
 }
 
 impl Which {
+    fn path(&self, client: &Client) -> Result<String, Failure> {
+        Ok(match self.of()? {
+            ThrottleOf::Cluster => "/v1/cluster".to_owned(),
+            ThrottleOf::Tenant(name) => settings::path("/v1/tenants", name),
+            ThrottleOf::Queue(name) => settings::path("/v1/queues", name),
+            ThrottleOf::Kind(name) => settings::path("/v1/kinds", name),
+            ThrottleOf::Key(name) => settings::key_path(client, name),
+        })
+    }
+
     fn of(&self) -> Result<ThrottleOf<'_>, Failure> {
         match (self.scope, self.name.as_deref()) {
             (Scope::Cluster, None) => Ok(ThrottleOf::Cluster),
@@ -78,12 +93,20 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             max_leased,
             rate,
             until,
+            dry_run,
         } => {
             let mut body = Body::default();
             body.set("max_leased", max_leased);
             rate.lay_over(&mut body);
             body.set("until", until.map(|until| until.to_string()));
-            client.put_throttle(which.of()?, &body).await?
+            let write = Write {
+                path: format!("{}/throttle", which.path(client)?),
+                name: which.name.as_deref().unwrap_or("cluster"),
+                if_revision: None,
+                dry_run,
+            };
+            write.put::<Throttle>(&body, client, output).await?;
+            return Ok(Code::Ok);
         }
         Verb::Get(which) => client.get_throttle(which.of()?).await?,
         Verb::Lift(which) => client.put_throttle(which.of()?, &Body::default()).await?,

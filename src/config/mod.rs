@@ -397,11 +397,7 @@ impl ServeConfig {
         };
         let read = match self.peer_secrets.are_set() {
             true => Err("and peer_secret are both there; keep one of them".to_owned()),
-            false => std::fs::read_to_string(path)
-                .map_err(|error| format!("{} cannot be read: {error}", path.display()))
-                .and_then(|text| {
-                    PeerSecrets::read(&text).map_err(|why| format!("{} {why}", path.display()))
-                }),
+            false => read_peer_secret(path),
         };
         match read {
             Ok(secrets) => self.peer_secrets = secrets,
@@ -429,6 +425,13 @@ impl ServeConfig {
         };
         format!("{scheme}://{}", self.listen)
     }
+}
+
+/// Reads a `peer_secret_file`. The error names the file and never quotes it.
+pub(crate) fn read_peer_secret(path: &std::path::Path) -> Result<PeerSecrets, String> {
+    let text = std::fs::read_to_string(path);
+    let text = text.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+    PeerSecrets::read(&text).map_err(|why| format!("{} {why}", path.display()))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::node::resources::{disk_reserve, recent_free_bytes};
 use crate::node::settings::{api_config, leader_settings, members, raft_settings, server_config};
 use crate::node::stop::{Signals, end_process, raft_hook};
 use crate::node::unreadable::{Unreadable, stop_if_damaged};
-use crate::node::{DataDir, NodeError, upkeep};
+use crate::node::{DataDir, NodeError, reload, upkeep};
 use punctual_api::access::FirstToken;
 use punctual_api::forward::{self, Forwarded};
 use punctual_api::server;
@@ -64,7 +64,7 @@ pub(super) async fn serve(
     let clock = clock_of(&config, data, &replica)?;
     let rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(Handle::current(), Arc::clone(&clock)));
     let tls = Certificates::open(&config).map_err(|wrong| NodeError::Config(wrong.message))?;
-    let _following = tls.follow(&rt);
+    let _reloading = (tls.follow(&rt), reload::on_hangup(&config, &tls, &rt)?);
     let config = identify(config, data, &replica, &tls, &rt).await?;
     let raft_rt: Arc<dyn Runtime> = Arc::new(TokioRuntime::new(raft_handle.clone(), clock));
     let late = Arc::new(LateForwards::default());
@@ -198,7 +198,7 @@ struct Raft {
     node: Arc<TokioNode>,
     _listener: Option<AbortOnDrop>,
     _greetings: AbortOnDrop,
-    _entrance: Option<AbortOnDrop>,
+    _entrance: AbortOnDrop,
 }
 
 async fn start_raft(
@@ -250,7 +250,7 @@ async fn start_raft(
     let node = Arc::new(node);
     let consensus: std::sync::Weak<dyn Consensus> = Arc::downgrade(&node) as _;
     let greetings = presence.get_to_know(&transport, consensus, &rt);
-    let entrance = enter(config, &node, rt.as_ref());
+    let entrance = enter(config, &node, &presence, rt.as_ref());
     let listener = match config.peer_listen {
         Some(address) => Some(listen_for_peers(address, presence, handler, rt)?),
         None => None,
@@ -307,7 +307,7 @@ fn announce(config: &ServeConfig, is_alone: bool) {
             config.listen
         );
     }
-    if config.join && is_alone {
+    if config.join && is_alone && !is_drawn(config) {
         announce_joining(config);
     }
 }
@@ -315,8 +315,9 @@ fn announce(config: &ServeConfig, is_alone: bool) {
 fn announce_joining(config: &ServeConfig) {
     let peer = config.peer_listen.map(|a| a.to_string());
     tracing::info!(
-        "empty, and waits to be added. On any machine: punctual --server URL-OF-A-MEMBER cluster add-member --node {} \
-         --peer {} --api {}",
+        "this node is empty and waits to be added. If it replaces a voter that lost its data, and the cluster has a peer \
+         secret or peer TLS, that happens automatically. To add it as a new node, run: punctual --server URL-OF-A-MEMBER \
+         cluster add-member --node {} --peer {} --api {}",
         config.node_id,
         peer.unwrap_or_default(),
         config.own_api_url()

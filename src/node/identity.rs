@@ -14,7 +14,7 @@ use crate::node::stop::{end_process_refused, end_process_taken, own_command};
 use crate::node::{DataDir, NodeError};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_raft::net::{Presence, Refusal, Refusals, Standing, TcpTransport, introduce};
-use punctual_raft::{TokioNode, drawn_id, name_of};
+use punctual_raft::{Consensus, NodeAddress, TokioNode, drawn_id, name_of};
 use punctual_state::replica::Replica;
 use punctual_store::log::LogStore;
 use punctual_store::log::births::Births;
@@ -36,7 +36,7 @@ pub(super) async fn identify(
     let can_prove = config.peer_secrets.are_set() || tls.peers.is_some();
     match Identity::read(data.path())? {
         Some(own) if name_of(own.node) == name => config.node_id = own.node,
-        None if can_prove && !config.join => {
+        None if can_prove => {
             let mut asking = presence(&config, data, replica, tls, rt.as_ref())?;
             asking.on_refused = Arc::new(|_, _| {});
             let refusals = Arc::clone(&asking.refusals);
@@ -79,7 +79,7 @@ pub(super) fn or_begin_anew(
     config: &ServeConfig,
     log: Weak<dyn LogStore>,
 ) -> Presence {
-    if config.join || is_drawn(config) || !(own.secrets.are_set() || own.tls.is_some()) {
+    if is_drawn(config) || !is_authenticated(&own) {
         return own;
     }
     let (stop, directory) = (Arc::clone(&own.on_refused), config.data_dir.clone());
@@ -97,27 +97,90 @@ pub(super) fn or_begin_anew(
     own
 }
 
-/// Lets a node found a cluster with the others or, if its id is drawn, ask for the vote of its name.
+fn is_authenticated(own: &Presence) -> bool {
+    own.secrets.are_set() || own.tls.is_some()
+}
+
+/// Starts the task that brings this node into its cluster and, while it leads, invites replacements for silent voters.
 pub(super) fn enter(
     config: &ServeConfig,
     node: &Arc<TokioNode>,
+    own: &Presence,
     rt: &dyn Runtime,
-) -> Option<AbortOnDrop> {
-    let others = config.peers.iter().filter(|peer| peer.id != config.node_id);
-    let others: Vec<_> = others.map(|peer| peer.peer_addr.clone()).collect();
-    if others.is_empty() || (config.join && !is_drawn(config)) {
-        return None;
-    }
-    let (node, own) = (Arc::clone(node), own_address(config));
-    let founders = (!is_drawn(config)).then(|| members(config));
+) -> AbortOnDrop {
+    let (config, node) = (config.clone(), Arc::clone(node));
+    let (is_authenticated, draw) = (is_authenticated(own), rt.random_u64());
     let task = async move {
-        if let Some(founders) = founders {
-            node.found_with(founders).await;
-        } else if let Err(holder) = node.take_place(own, others).await {
+        let inviting = async {
+            if is_authenticated {
+                node.invite_replacements().await;
+            }
+        };
+        let entering = async {
+            if config.peers.iter().any(|peer| peer.id != config.node_id) {
+                enter_by_peers(&config, &node).await;
+            } else if config.join && is_authenticated {
+                enter_by_invitation(&config, &node, draw).await;
+            }
+        };
+        futures::future::join(inviting, entering).await;
+    };
+    rt.spawn("entrance", Box::pin(task)).into()
+}
+
+/// Founds a cluster with the nodes in `[[peers]]` or, with a drawn id, asks them for the place of the lost voter.
+async fn enter_by_peers(config: &ServeConfig, node: &TokioNode) {
+    if is_drawn(config) {
+        let others = config.peers.iter().filter(|peer| peer.id != config.node_id);
+        let others = others.map(|peer| peer.peer_addr.clone()).collect();
+        if let Err(holder) = node.take_place(own_address(config), others).await {
             end_process_taken(holder);
         }
+    } else if !config.join {
+        node.found_with(members(config)).await;
+    }
+}
+
+/// A node without `[[peers]]` learns from the leader that a voter has its `node_id`. It restarts under a drawn id, and asks
+/// for that voter's place when the next invitation arrives.
+async fn enter_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) {
+    loop {
+        let invitation = node.invitation().await;
+        let status = node.status();
+        if is_drawn(config) && invitation.voter != config.node_id {
+            let own = NodeAddress {
+                peer: invitation.peer,
+                api: config.own_api_url(),
+            };
+            if let Err(holder) = node.take_place(own, invitation.others).await {
+                end_process_taken(holder);
+            }
+        } else if !is_drawn(config) && status.last_log.is_none() && status.term == 0 {
+            let id = drawn_id(config.node_id, draw);
+            tracing::warn!(
+                id,
+                "node {} is a voter, but its data directory is empty: restarting under a new id to replace it",
+                config.node_id
+            );
+            let error = restart_as(config, id);
+            tracing::error!(%error, "cannot restart under a new id");
+        }
+    }
+}
+
+/// Returns only if the restart fails.
+fn restart_as(config: &ServeConfig, id: u64) -> String {
+    let identity = Identity {
+        cluster: config.cluster_name.clone(),
+        node: id,
     };
-    Some(rt.spawn("entrance", Box::pin(task)).into())
+    if let Err(error) = Identity::give_up(&config.data_dir) {
+        return error.to_string();
+    }
+    match identity.claim(&config.data_dir) {
+        Ok(()) => own_command().exec().to_string(),
+        Err(error) => error.to_string(),
+    }
 }
 
 pub(super) fn presence(

@@ -17,6 +17,7 @@ mod identity;
 mod kept_clock;
 mod log_lines;
 mod logging;
+mod reload;
 mod resources;
 mod settings;
 mod stop;
@@ -77,6 +78,7 @@ pub type Tell = Box<dyn Fn(&str) + Send + Sync>;
 /// # Errors
 /// [`NodeError`] when it cannot start.
 pub fn run(config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
+    reload::defer_hangup()?;
     full_disk::wait(&config);
     live(config, tell).inspect_err(|error| full_disk::outlast(error))
 }

@@ -167,7 +167,7 @@ pub(super) async fn add_learner<R: NodeRuntime>(
     let members = shared.status().members;
     let known = members.learners.get(&id).or(members.voters.get(&id));
     match known {
-        Some(same) if *same == address => return Ok(()),
+        Some(same) if *same == address => return check_member(shared, id, &address).await,
         Some(_) => {
             let why = format!("node {id} is a member with another address");
             return Err(MembershipError::Refused(why));
@@ -183,6 +183,26 @@ pub(super) async fn add_learner<R: NodeRuntime>(
     }
     let nodes = BTreeMap::from([(id, address)]);
     shared.change(ChangeMembers::AddNodes(nodes), true).await
+}
+
+/// Adding a member again succeeds only if the node at its address really is that member, not an emptied one.
+async fn check_member<R: NodeRuntime>(
+    shared: &Shared<R>,
+    id: u64,
+    address: &NodeAddress,
+) -> Result<(), MembershipError> {
+    if id == shared.id {
+        return Ok(());
+    }
+    let greeted = shared.transport.greet(id, address, GREET).await;
+    greeted.map_err(|error| {
+        MembershipError::Refused(format!(
+            "node {id} is already a member but does not take part ({error}). If it is stopped, start it. If its data \
+             directory was lost, a cluster with a peer secret or peer TLS replaces a voter automatically: see `punctual \
+             cluster status`. Otherwise run `punctual cluster remove-member {id}`, empty its data directory, and add it \
+             with a node_id that was never used"
+        ))
+    })
 }
 
 async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), MembershipError> {

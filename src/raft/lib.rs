@@ -38,6 +38,7 @@ mod detector;
 mod divergence;
 mod founding;
 mod incoming;
+mod invite;
 mod log;
 mod loss;
 mod machine;
@@ -66,6 +67,7 @@ mod upkeep;
 
 pub use changes::Changes;
 pub use clocks::PeerClock;
+pub use invite::Invitation;
 pub use loss::{other_voters, unreadable};
 pub use node::{NodeParts, RaftNode};
 pub use replace::{ANYBODY, drawn_id, name_of};

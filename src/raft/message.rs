@@ -71,6 +71,8 @@ pub(super) enum Request {
         api: String,
         auto: bool,
     },
+    /// The leader tells whoever listens at a silent voter's address where the other voters are.
+    Invite(super::invite::Invitation),
 }
 
 /// An answer.
@@ -119,6 +121,8 @@ pub(super) enum Reply {
     Failed(String),
     /// Answer to a newcomer.
     Replacing(super::replace::Progress),
+    /// The invitation was meant for this node.
+    Invited,
 }
 
 fn encode(message: &impl Serialize, capacity: usize) -> Bytes {

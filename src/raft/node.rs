@@ -78,6 +78,8 @@ pub(super) struct Shared<R: NodeRuntime> {
     pub(super) clocks: super::clocks::Clocks,
     /// The leader that this node follows, and when it was last heard.
     pub(super) heard: Mutex<Option<(u64, tokio::time::Instant)>>,
+    /// The latest invitation that this node has not acted on.
+    pub(super) invitation: Mutex<Option<super::Invitation>>,
     /// What upkeep has seen last, for operators.
     pub(super) sizes: super::upkeep::Sizes,
     pub(super) transfers: Arc<super::transfers::Transfers>,
@@ -172,6 +174,7 @@ impl<R: NodeRuntime> RaftNode<R> {
             changes: Changes::default(),
             clocks: super::clocks::Clocks::default(),
             heard: Mutex::new(None),
+            invitation: Mutex::new(None),
             sizes: super::upkeep::Sizes::default(),
             transfers,
             recovered: AtomicBool::new(false),

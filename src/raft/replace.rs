@@ -73,6 +73,15 @@ pub(super) async fn answers<R: NodeRuntime>(
     id == shared.id || clocks::ask(shared, id, address).await.is_some()
 }
 
+/// Whether node `id` responded within the last few seconds.
+pub(super) fn is_heard<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> bool {
+    let now = shared.rt.clock().monotonic();
+    let clocks = shared.clocks.all();
+    clocks
+        .iter()
+        .any(|said| said.node == id && said.age(now) < SILENT)
+}
+
 /// Answers newcomer `id`. `auto`: its own `auto_replace`.
 pub(super) async fn step<R: NodeRuntime>(
     shared: &Shared<R>,
@@ -110,13 +119,7 @@ pub(super) async fn step<R: NodeRuntime>(
         }
         remove(shared, other).await?;
     }
-    let now = shared.rt.clock().monotonic();
-    let waits = if shared
-        .clocks
-        .all()
-        .iter()
-        .any(|said| said.node == old && said.age(now) < SILENT)
-    {
+    let waits = if is_heard(shared, old) {
         format!("node {old} was heard a moment ago")
     } else if !members.learners.contains_key(&id) {
         add_learner(shared, id, address).await?;

@@ -147,6 +147,7 @@ async fn answer<R: NodeRuntime>(
         }
         Request::ReadIndex => read_index(shared).await,
         Request::Clock => clock(shared, from),
+        Request::Invite(invitation) => super::invite::receive(shared, invitation),
         Request::Replace { peer, api, auto } => {
             let step = replace::step(shared, from, super::NodeAddress { peer, api }, auto).await;
             Reply::Replacing(step.unwrap_or_else(|why| Progress::Waits(why.to_string())))

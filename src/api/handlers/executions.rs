@@ -135,7 +135,7 @@ fn reads() -> Vec<Route> {
             .gives_page::<wire::Execution>("A page: open ones, then final ones, newest id first.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor])
     };
-    let states = "One of the execution states; several with commas.";
+    let states = "Execution states, separated by commas. `running` is an alias of `leased`, and `failed` of `dead_lettered`.";
     vec![
         Route::new("GET", ITEM, "getExecution", handler!(get))
             .says(
@@ -315,14 +315,19 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Ok(Reply::json(200, &shown)?.etag(revision))
 }
 
+/// Reads a state in a filter, where the everyday words `running` and `failed` are accepted too.
+#[must_use]
+pub fn state_filter(word: &str) -> Option<ExecutionState> {
+    match word {
+        "running" => Some(ExecutionState::Leased),
+        "failed" => Some(ExecutionState::DeadLettered),
+        _ => ExecutionState::from_word(word),
+    }
+}
+
 async fn list_all(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let states = words(
-        &query,
-        "state",
-        &ExecutionState::words(),
-        ExecutionState::from_word,
-    )?;
+    let states = words(&query, "state", &ExecutionState::words(), state_filter)?;
     list(api, call, query, states).await
 }
 

@@ -7,15 +7,16 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::Value;
 
-use super::changes;
 use crate::cli::args::pair;
 use crate::cli::body::{Body, PayloadArgs};
+use crate::cli::changes;
 use crate::cli::failure::Failure;
 use crate::cli::http_call::HttpArgs;
 use crate::cli::key::PlacementArgs;
 use crate::cli::notify::NotifyArgs;
 use crate::cli::occurrence::{RuleArgs, shown};
 use crate::cli::output::Output;
+use crate::cli::settings;
 use punctual_client::{Answer, Client, Error, PutCondition};
 use punctual_wire::Schedule;
 
@@ -168,12 +169,7 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
     for name in by_call {
         patch.set(name, Some(Value::Null));
     }
-    for field in &set.unset {
-        match field.split_once('.') {
-            Some((outer, name)) => patch.set_in(outer, name, Some(Value::Null)),
-            None => patch.set(field, Some(Value::Null)),
-        }
-    }
+    settings::unset(&mut patch, &set.unset);
     if patch.is_empty() {
         return Err(Failure::usage(
             "nothing to change; name a field, such as --cron '0 3 * * *' or --unset rule.end_at",
@@ -224,17 +220,29 @@ fn show_written(
     output: &Output,
 ) {
     output.answer(answer, |schedule| {
-        let outcome = answer.outcome.as_deref().unwrap_or("stored");
         let id = schedule.schedule_id.as_deref().unwrap_or_default();
-        let would = if is_dry {
-            " (dry run: nothing was changed)"
-        } else {
-            ""
-        };
-        output.line(&format!("{outcome} {id}{would}"));
-        changes::show(before, answer, output);
+        changes::headline(answer.outcome.as_deref(), id, is_dry, output);
+        show_changes(before, answer, output);
         show_next(answer, schedule, output);
     });
+}
+
+/// `before` was read ahead of the write. The generations show whether another client wrote in between.
+fn show_changes(before: Option<&Answer<Schedule>>, after: &Answer<Schedule>, output: &Output) {
+    const READ_ONLY: &[&str] = &["status", "incarnation", "generation", "revision"];
+    if after.outcome.as_deref() != Some("updated") {
+        return;
+    }
+    let precedes = |before: &&Answer<Schedule>| {
+        let next = before.value.generation.map(|generation| generation + 1);
+        before.value.incarnation == after.value.incarnation && next == after.value.generation
+    };
+    match before.filter(precedes) {
+        Some(before) => changes::show(&before.text, &after.text, READ_ONLY, output),
+        None => output.note(
+            "somebody else changed the schedule at the same time; `punctual schedule generations` lists each version",
+        ),
+    }
 }
 
 fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {

@@ -7,14 +7,15 @@ use super::{punctual, serve};
 #[test]
 fn keys_have_limits_and_kinds_and_the_cluster_are_paused() {
     let key = r#"{"key":"db","max_leased":1,"rate":{"count":10,"per":"1m"},"leased":1,"parked":4}"#;
-    let server = serve(&[(200, key), (200, "{}"), (200, "{}"), (200, "{}")]);
+    let old = r#"{"key":"db","max_leased":4,"leased":0}"#;
+    let done = (200, "{}");
+    let server = serve(&[(200, old), (200, key), done, done, done]);
     let put = ["key", "put", "db", "--max-leased", "1", "--rate", "10/1m"];
     let (code, out, err) = punctual(&server.url, &put);
     assert_eq!(code, 0, "{err}");
-    let shown =
-        "key         db\nmax leased  1\nrate        10 in 1m\nleased      1\nparked      4\n";
+    let shown = "updated db\n  max_leased: 4 → 1\n  rate.count: none → 10\n  rate.per: none → 1m\n";
     assert_eq!(out, shown);
-    let (line, body) = server.request(0);
+    let (line, body) = server.request(1);
     assert_eq!(line, "PUT /v1/tenants/default/keys/db");
     assert_eq!(
         body,
@@ -22,17 +23,17 @@ fn keys_have_limits_and_kinds_and_the_cluster_are_paused() {
     );
     for (at, words, line) in [
         (
-            1,
+            2,
             &["kind", "pause", "mail", "--reason", "x"][..],
             "POST /v1/kinds/mail:pause",
         ),
         (
-            2,
+            3,
             &["cluster", "pause", "--reason", "x"],
             "POST /v1/cluster:pause",
         ),
         (
-            3,
+            4,
             &["cluster", "resume", "--reason", "x"],
             "POST /v1/cluster:resume",
         ),
@@ -87,23 +88,23 @@ fn a_schedule_shows_its_policies() {
 #[test]
 fn brakes_dependencies_and_updates_are_asked_for_by_flags() {
     let brake = r#"{"window":20,"status":{"scope":"key","name":"default/db","state":"engaged","failed":11}}"#;
-    let server = serve(&[(200, brake), (201, "{}"), (422, "{}")]);
+    let server = serve(&[(200, "{}"), (200, brake), (201, "{}"), (422, "{}")]);
     let run = |line: &str| punctual(&server.url, &line.split(' ').collect::<Vec<_>>());
-    let (_, out, err) = run("brake put key db --max-failed 80 --probe-every 30s");
+    let (_, out, err) = run("circuit-breaker put key db --max-failed 80 --probe-every 30s");
     assert!(
         out.contains("engaged") && out.contains("11 of 20"),
         "{out}{err}"
     );
-    let (line, body) = server.request(0);
+    let (line, body) = server.request(1);
     assert_eq!(line, "PUT /v1/tenants/default/keys/db/brake");
     assert_eq!(body, json!({"max_failed": 80, "probe_every": "30s"}));
     run("execution submit --kind k --after a --after b --run-if ended");
     assert_eq!(
-        server.request(1).1,
+        server.request(2).1,
         json!({"kind": "k", "after": ["a", "b"], "run_if": "ended"})
     );
     run(r#"operation start update-schedules --all --ramp 1m --set {"priorty":7}"#);
-    let (_, body) = server.request(2);
+    let (_, body) = server.request(3);
     assert_eq!(
         (&body["set"], &body["ramp"]),
         (&json!({"priorty": 7}), &json!("1m"))
@@ -141,6 +142,7 @@ fn throttles_ramps_and_placement_are_asked_for_by_flags() {
         ),
     ] {
         let server = serve(&[(200, "{}")]);
+        let words = format!("{words} -o json");
         let (code, _, err) = punctual(&server.url, &words.split(' ').collect::<Vec<_>>());
         assert_eq!(code, 0, "{words}: {err}");
         assert_eq!(server.request(0), (line.to_owned(), body));

@@ -34,6 +34,7 @@ impl Request {
             | Self::SnapshotEnd { .. }
             | Self::Forward(_)
             | Self::Replace { .. }
+            | Self::Invite(_)
             | Self::Clock { .. } => None,
         }
     }
@@ -67,6 +68,7 @@ impl Request {
             | Self::SnapshotEnd { .. }
             | Self::Forward(_)
             | Self::Replace { .. }
+            | Self::Invite(_)
             | Self::Clock { .. } => true,
         }
     }
@@ -87,6 +89,7 @@ impl Reply {
             | Self::Session(_)
             | Self::Forwarded(_)
             | Self::Replacing(_)
+            | Self::Invited
             | Self::Clock { .. }
             | Self::Failed(_) => true,
         }

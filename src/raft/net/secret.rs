@@ -5,8 +5,10 @@
 //! 2. Proofs are compared in constant time, by the crate that makes them.
 
 use std::fmt;
+use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 /// Bytes of a proof.
@@ -55,8 +57,17 @@ impl Secret {
 
 /// The secret of the cluster's peer ports, and the one before it while the nodes are told the new one. Without any, all
 /// who reach a peer port are taken by their word.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct PeerSecrets([Secret; 2]);
+/// Clones share their content, so that [`Self::replace`] reaches all of them.
+#[derive(Clone, Default)]
+pub struct PeerSecrets(Arc<Mutex<[Secret; 2]>>);
+
+impl PartialEq for PeerSecrets {
+    fn eq(&self, other: &Self) -> bool {
+        self.both() == other.both()
+    }
+}
+
+impl Eq for PeerSecrets {}
 
 impl fmt::Debug for PeerSecrets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,21 +90,35 @@ impl PeerSecrets {
         let secret = |word: &str| Secret(Sha256::digest(word.as_bytes()).into());
         match words.as_slice() {
             [] => Err(format!("is empty; {HOW}")),
-            [only] => Ok(Self([secret(only); 2])),
-            [new, earlier] => Ok(Self([secret(new), secret(earlier)])),
+            [only] => Ok(Self::of([secret(only); 2])),
+            [new, earlier] => Ok(Self::of([secret(new), secret(earlier)])),
             _ => Err("holds more than two secrets; keep the new one and the one before it".into()),
         }
+    }
+
+    fn of(secrets: [Secret; 2]) -> Self {
+        Self(Arc::new(Mutex::new(secrets)))
+    }
+
+    fn both(&self) -> [Secret; 2] {
+        *self.0.lock()
+    }
+
+    /// Uses `new` for connections that are opened from now on.
+    pub fn replace(&self, new: &Self) {
+        let new = new.both();
+        *self.0.lock() = new;
     }
 
     /// Whether there is one.
     #[must_use]
     pub fn are_set(&self) -> bool {
-        *self != Self::default()
+        self.both() != [Secret::default(); 2]
     }
 
     /// One proof by each secret, so that the other side finds one that it knows.
     pub(super) fn prove(&self, side: Side, said: &[&[u8]]) -> [[u8; PROOF]; 2] {
-        self.0.map(|secret| secret.prove(side, said))
+        self.both().map(|secret| secret.prove(side, said))
     }
 
     /// The secret that both sides know, if one of `proofs` was made with it.
@@ -102,7 +127,7 @@ impl PeerSecrets {
             let mut each = proofs.chunks_exact(PROOF);
             each.any(|proof| secret.mac(side, said).verify_slice(proof).is_ok())
         };
-        self.0.into_iter().find(proven)
+        self.both().into_iter().find(proven)
     }
 }
 

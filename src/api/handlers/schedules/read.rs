@@ -12,6 +12,7 @@ use crate::convert::schedule::{created_out, generation_out, ledger_out};
 use crate::convert::{schedule_name, tenant as tenant_name};
 use crate::cursor::ListQuery;
 use crate::defaults;
+use crate::handlers::executions::state_filter;
 use crate::handlers::{label_of, words};
 use crate::issues::{At, Issues};
 use crate::problem::Error;
@@ -46,7 +47,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &query,
         "last_outcome",
         "succeeded, cancelled, dead_lettered, expired",
-        |w| ExecutionState::from_word(w).filter(|s| s.is_final()),
+        |w| state_filter(w).filter(|s| s.is_final()),
     )?;
     let label = query.filter("label").map(label_of);
     let reached = call.rights.queues_of(&api.replica.resident());

@@ -1,49 +1,39 @@
-//! What a write changed of a schedule, a line for each field.
+//! The fields that a write changed, one line each.
 //!
-//! Callers: `schedule put`, `schedule set`. Invariant: only what that write replaced is shown. It was read ahead of the
-//! write, and the numbers of the two definitions tell whether somebody else wrote in between.
+//! Callers: every `put` and `set`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cli::output::Output;
-use punctual_client::Answer;
-use punctual_wire::{Json, Schedule};
+use super::output::Output;
+use punctual_wire::Json;
 
-/// What the server sets: no part of the definition.
-const NOT_DEFINED: [&str; 4] = ["status", "incarnation", "generation", "revision"];
 /// Characters shown of a value.
 const SHOWN: usize = 60;
 /// Characters shown of what two long values have in common.
 const IN_COMMON: usize = 20;
 
-/// Shows what `after`, the answer to a write, changed of what was there before it.
-pub(super) fn show(before: Option<&Answer<Schedule>>, after: &Answer<Schedule>, output: &Output) {
-    if after.outcome.as_deref() != Some("updated") {
-        return;
-    }
-    match before.filter(|before| follows(&before.value, &after.value)) {
-        Some(before) => {
-            for line in changes(&before.text, &after.text) {
-                output.line(&format!("  {line}"));
-            }
-        }
-        None => output.note(
-            "somebody else changed it at the same time; schedule generations shows each definition",
-        ),
+/// Prints the differences between two JSON objects, except in the top-level fields `ignored`.
+pub(super) fn show(before: &str, after: &str, ignored: &[&str], output: &Output) {
+    for line in changes(before, after, ignored) {
+        output.line(&format!("  {line}"));
     }
 }
 
-/// Whether `after` is the definition that came right after `before`.
-fn follows(before: &Schedule, after: &Schedule) -> bool {
-    let next = before.generation.map(|generation| generation + 1);
-    before.incarnation == after.incarnation && next == after.generation
+/// Prints the first line of a write's result, such as "updated mail".
+pub(super) fn headline(outcome: Option<&str>, name: &str, dry_run: bool, output: &Output) {
+    let outcome = outcome.unwrap_or("stored");
+    let remark = match dry_run {
+        true => " (dry run: nothing was changed)",
+        false => "",
+    };
+    output.line(&format!("{outcome} {name}{remark}"));
 }
 
-fn changes(before: &str, after: &str) -> Vec<String> {
+fn changes(before: &str, after: &str, ignored: &[&str]) -> Vec<String> {
     let (mut before, mut after) = (members(before), members(after));
-    for name in NOT_DEFINED {
-        before.remove(name);
-        after.remove(name);
+    for name in ignored {
+        before.remove(*name);
+        after.remove(*name);
     }
     let mut lines = Vec::new();
     compare("", &before, &after, &mut lines);
@@ -71,7 +61,8 @@ fn compare(
         if old == new {
             continue;
         }
-        if !is_payload && [old, new].iter().all(|json| json.text().starts_with('{')) {
+        let is_object = |json: &&Json| json.is_null() || json.text().starts_with('{');
+        if !is_payload && [old, new].iter().all(is_object) {
             let (old, new) = (members(old.text()), members(new.text()));
             compare(&format!("{place}."), &old, &new, lines);
             continue;
@@ -118,7 +109,7 @@ mod tests {
         let after = r#"{"queue":"default","rule":{"cron":"0 3 * * *","end_at":"2030-01-01T00:00:00.000Z"},"labels":{},
             "priority":5,"payload":null,"generation":2,"status":{"state":"paused"}}"#;
         assert_eq!(
-            changes(before, after),
+            changes(before, after, &["generation", "status"]),
             [
                 "labels.a: 1 → none",
                 "payload: {\"to\":\"x\"} → none",
@@ -127,7 +118,7 @@ mod tests {
                 "rule.end_at: none → 2030-01-01T00:00:00.000Z",
             ]
         );
-        assert!(changes(before, before).is_empty());
+        assert!(changes(before, before, &[]).is_empty());
     }
 
     #[test]

@@ -1,0 +1,88 @@
+//! Tells an empty node at a silent voter's address where the cluster is.
+//!
+//! A node that joined with `join = true` has no `[[peers]]`. If it loses its disk, it knows no member that it could ask for
+//! its old place. So the leader sends the members' addresses to the address of each voter that does not respond. A node that
+//! receives them continues as a founding node would: see [`super::replace`].
+//! Callers: `node`. An invitation changes no membership, so a stale or repeated one is harmless.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::NodeAddress;
+use super::message::{Reply, Request};
+use super::node::{RaftNode, Shared};
+use super::replace::{ANYBODY, is_heard, name_of};
+use super::runtime::NodeRuntime;
+use super::transport::Lane;
+
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What an empty node needs in order to replace a voter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invitation {
+    /// The voter that does not respond.
+    pub voter: u64,
+    /// That voter's peer address, at which the invitation arrived.
+    pub peer: String,
+    /// The peer addresses of the other voters.
+    pub others: Vec<String>,
+}
+
+/// Keeps an invitation that is meant for this node's `node_id`.
+pub(super) fn receive<R: NodeRuntime>(shared: &Shared<R>, invitation: Invitation) -> Reply {
+    if name_of(invitation.voter) != name_of(shared.id) {
+        return Reply::Failed("this node has a different node_id".into());
+    }
+    *shared.invitation.lock() = Some(invitation);
+    Reply::Invited
+}
+
+impl<R: NodeRuntime> RaftNode<R> {
+    /// Sends invitations whenever this node is the leader. Never returns.
+    pub async fn invite_replacements(&self) {
+        let shared = &self.shared;
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            let status = shared.status();
+            if !status.is_leader() {
+                continue;
+            }
+            let voters = &status.members.voters;
+            for (&voter, address) in voters {
+                if voter != shared.id && !is_heard(shared, voter) {
+                    let others = voters.iter().filter(|(id, _)| **id != voter);
+                    let others = others.map(|(_, at)| at.peer.clone()).collect();
+                    send(shared, voter, address, others).await;
+                }
+            }
+        }
+    }
+
+    /// Waits for the next invitation.
+    pub async fn invitation(&self) -> Invitation {
+        loop {
+            if let Some(invitation) = self.shared.invitation.lock().take() {
+                return invitation;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+async fn send<R: NodeRuntime>(
+    shared: &Shared<R>,
+    voter: u64,
+    address: &NodeAddress,
+    others: Vec<String>,
+) {
+    let request = Request::Invite(Invitation {
+        voter,
+        peer: address.peer.clone(),
+        others,
+    });
+    let transport = &shared.transport;
+    let call = transport.call(ANYBODY, address, Lane::Control, request.encode(), PAUSE);
+    // Usually the voter is simply down, and nothing listens there.
+    let _unanswered = call.await;
+}

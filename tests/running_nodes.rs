@@ -1,0 +1,164 @@
+//! What operators do to running nodes: reloading secrets, and replacing a node that lost its disk.
+
+#![allow(
+    clippy::expect_used,
+    clippy::disallowed_methods,
+    reason = "a test fails by panicking, and waits for real processes"
+)]
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+mod processes;
+
+use processes::{PATIENCE, Process, free_address, punctual};
+
+const SECRET_FILE: &str = "peer_secret_file = \"secret\"";
+
+struct Node {
+    id: u64,
+    dir: tempfile::TempDir,
+    api: String,
+    peer: SocketAddr,
+    process: Option<Process>,
+}
+
+impl Node {
+    /// Node 1 founds a cluster alone; the others wait to be added.
+    fn start(id: u64, protection: &str, secret: char) -> Self {
+        let (dir, listen, peer) = (tempfile::tempdir(), free_address(), free_address());
+        let config = format!(
+            "node_id = {id}\ndata_dir = \"data\"\nlisten = \"{listen}\"\npeer_listen = \"{peer}\"\n\
+             insecure_no_auth = true\njoin = {}\n{protection}\n",
+            id > 1
+        );
+        let mut node = Self {
+            id,
+            dir: dir.expect("a directory"),
+            api: format!("http://{listen}"),
+            peer,
+            process: None,
+        };
+        node.write("node.toml", &config);
+        node.write("secret", &secret.to_string().repeat(32));
+        node.serve();
+        node
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.dir.path().join(file), text).expect("a file");
+    }
+
+    fn serve(&mut self) {
+        let log = File::create(self.dir.path().join("log")).expect("a log");
+        let mut serve = punctual(&["serve", "--config", "node.toml"]);
+        let child = serve.current_dir(&self.dir).stderr(log).spawn();
+        self.process = Some(Process(child.expect("the binary starts")));
+        self.wait_for_log("serving");
+    }
+
+    fn wipe_and_restart(&mut self) {
+        self.process = None;
+        fs::remove_dir_all(self.dir.path().join("data")).expect("a data directory");
+        self.serve();
+    }
+
+    fn hang_up(&self) {
+        let pid = self.process.as_ref().expect("a process").0.id();
+        let pid = Pid::from_raw(pid.try_into().expect("a pid"));
+        kill(pid, Signal::SIGHUP).expect("a signal");
+    }
+
+    fn wait_for_log(&self, words: &str) {
+        eventually(|| {
+            let log = fs::read_to_string(self.dir.path().join("log")).expect("a log");
+            log.contains(words).then_some(()).ok_or(log)
+        });
+    }
+
+    /// Standard output on success, else standard error.
+    fn run(&self, line: &str) -> Result<String, String> {
+        let words: Vec<_> = line.split(' ').chain(["--server", &self.api]).collect();
+        let output = punctual(&words).stdout(Stdio::piped()).output();
+        let output = output.expect("the binary starts");
+        let text = |bytes| String::from_utf8(bytes).expect("text");
+        match output.status.success() {
+            true => Ok(text(output.stdout)),
+            false => Err(text(output.stderr)),
+        }
+    }
+
+    fn add(&self, new: &Self) -> Result<String, String> {
+        let Self { id, peer, api, .. } = new;
+        self.run(&format!(
+            "cluster add-member --node {id} --peer {peer} --api {api}"
+        ))
+    }
+}
+
+fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let began = Instant::now();
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(why) => assert!(began.elapsed() < 2 * PATIENCE, "{why}"),
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+fn three_nodes(protection: &str) -> [Node; 3] {
+    let nodes = [1, 2, 3].map(|id| Node::start(id, protection, 'a'));
+    for new in &nodes[1..] {
+        eventually(|| nodes[0].add(new));
+    }
+    nodes
+}
+
+#[test]
+fn sighup_reloads_the_peer_secret_and_keeps_it_if_the_file_is_invalid() {
+    let first = Node::start(1, SECRET_FILE, 'a');
+    let second = Node::start(2, SECRET_FILE, 'b');
+    eventually(|| first.run("queue list"));
+    let error = first.add(&second).expect_err("the secrets differ");
+    assert!(error.contains("cannot be added"), "{error}");
+    second.write("secret", &"a".repeat(32));
+    second.hang_up();
+    second.wait_for_log("use the new peer secret");
+    second.write("secret", "short");
+    second.hang_up();
+    second.wait_for_log("keeping the previous peer secret");
+    assert_eq!(eventually(|| first.add(&second)), "node 2 is a voter\n");
+}
+
+#[test]
+fn a_joined_node_that_lost_its_disk_is_replaced_automatically() {
+    let [first, _second, mut third] = three_nodes(SECRET_FILE);
+    eventually(|| first.run("queue put mail --max-leased 7"));
+    third.wipe_and_restart();
+    third.wait_for_log("this node votes");
+    eventually(|| {
+        let text = third.run("cluster status -o json")?;
+        let status: Value = serde_json::from_str(&text).expect("JSON");
+        let members = status["members"].as_array().expect("members");
+        let is_new = |m: &Value| m["name"] == 3 && m["node"] != 3 && m["voter"] == true;
+        let is_done = members.len() == 3 && members.iter().any(is_new);
+        is_done.then_some(()).ok_or(text)
+    });
+    assert!(eventually(|| third.run("queue get mail -o json")).contains("\"max_leased\":7"));
+}
+
+#[test]
+fn adding_a_member_that_lost_its_disk_fails_and_names_the_steps() {
+    let [first, second, mut third] = three_nodes("peer_port_unprotected = true");
+    third.wipe_and_restart();
+    let error = first.add(&third).expect_err("the node is still empty");
+    assert!(error.contains("remove-member 3"), "{error}");
+    assert_eq!(eventually(|| first.add(&second)), "node 2 is a voter\n");
+}
