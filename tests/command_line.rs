@@ -70,7 +70,7 @@ fn without_a_server_the_exit_code_says_so_and_nothing_is_coloured() {
     ];
     let (code, out, err) = run(&words);
     assert_eq!((code, out.as_str()), (Some(5), ""));
-    assert!(err.starts_with("error: no server could be used"), "{err}");
+    assert!(err.starts_with("error: no server is available"), "{err}");
     assert!(!err.contains('\u{1b}'), "{err:?}");
     let (_, _, err) = run(&[&words[..], &["--color", "always"]].concat());
     assert!(err.contains('\u{1b}'), "{err:?}");

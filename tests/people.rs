@@ -144,7 +144,7 @@ fn what_failed_is_seen_and_runs_again() {
     node.says("punctual execution list --until 1h | wc -l", "1");
     node.says("punctual execution retry a", "a runs again as");
     let retry = "punctual execution retry --state dead_lettered --since 1h --queue mail";
-    node.says(&format!("{retry} --dry-run"), "2 would be dealt with");
+    node.says(&format!("{retry} --dry-run"), "2 would be affected");
     node.says(&format!("{retry} --wait"), "2 made");
     node.says(&format!("{retry} --dry-run"), "0 would be dealt with\n");
     node.says(
@@ -153,7 +153,7 @@ fn what_failed_is_seen_and_runs_again() {
     );
     node.says(
         "! punctual execution retry --state ready",
-        "name other executions by their ids",
+        "to retry others, give their ids",
     );
     node.says("! punctual execution retry", "required");
     node.says(

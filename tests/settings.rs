@@ -166,7 +166,7 @@ fn a_token_with_one_tenant_selects_it_and_cannot_rewrite_a_shared_queue() {
     node.ok("tenant put billing");
     node.ok("queue put pay --allowed-tenants billing,default");
     node.ok("schedule put invoices --every 1d --tenant billing");
-    let created = node.json("token create team --role admin --for-tenant bill*");
+    let created = node.json("token create team --role operator --for-tenant bill*");
     node.token = created["secret"].as_str().expect("a secret").to_owned();
     assert!(node.ok("schedule list").contains("invoices"));
     assert_eq!(node.run("schedule list --tenant default").0, Some(3));

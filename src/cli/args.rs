@@ -33,7 +33,7 @@ pub struct Arguments {
     #[command(flatten)]
     pub(super) connection: Connection,
 
-    /// Form of the output.
+    /// Output format.
     #[arg(
         long,
         short,
@@ -44,7 +44,7 @@ pub struct Arguments {
     )]
     pub(super) output: Format,
 
-    /// When colours are used.
+    /// When to use colours.
     #[arg(
         long,
         global = true,
@@ -54,7 +54,7 @@ pub struct Arguments {
     )]
     pub(super) color: Color,
 
-    /// Show it again every two seconds, until Ctrl-C; for commands that only read.
+    /// Repeat a read-only command every two seconds, until Ctrl-C.
     #[arg(long, global = true, help_heading = "Output")]
     pub(super) watch: bool,
 
@@ -65,7 +65,7 @@ pub struct Arguments {
 /// Where the server is.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Connection {
-    /// URL of a node, or of several separated by commas: the next is tried when one fails.
+    /// Server URL. Separate several with commas to fail over between them.
     #[arg(
         long,
         global = true,
@@ -87,7 +87,7 @@ pub(super) struct Connection {
     )]
     pub(super) tenant: String,
 
-    /// Certificates of the authorities that may vouch for https servers, in PEM, instead of those that the system trusts.
+    /// PEM file of CA certificates to trust for HTTPS, instead of the system's.
     #[arg(
         long,
         global = true,
@@ -97,8 +97,7 @@ pub(super) struct Connection {
     )]
     pub(super) ca_file: Option<PathBuf>,
 
-    /// File that holds the token to send; PUNCTUAL_TOKEN may hold the token itself. There is no flag for it: everybody on a
-    /// machine sees those.
+    /// File containing the API token. Alternatively, set PUNCTUAL_TOKEN to the token itself.
     #[arg(
         long,
         global = true,
@@ -108,7 +107,7 @@ pub(super) struct Connection {
     )]
     pub(super) token_file: Option<PathBuf>,
 
-    /// How long a call is tried before it counts as failed.
+    /// Request timeout, including retries.
     #[arg(
         long,
         global = true,
@@ -119,7 +118,7 @@ pub(super) struct Connection {
     )]
     pub(super) timeout: Duration,
 
-    /// Change or delete an object although a manifest manages it; for admins, and recorded as drift.
+    /// Change or delete an object that a manifest manages. Needs the admin role and is recorded as drift.
     #[arg(long, global = true, help_heading = "Server")]
     pub(super) force_managed: bool,
 }
@@ -214,91 +213,91 @@ async fn only_tenant(token: &Token, client: &Client) -> Option<String> {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Noun {
-    /// What needs you, and how the last hour went.
+    /// Show problems that need attention and a summary of the last hour.
     Status,
-    /// Run a node.
+    /// Run a server node.
     Serve(Box<super::serve::Serve>),
-    /// Measure how fast a cluster takes and hands out work.
+    /// Measure a cluster's throughput and latency.
     Bench(super::bench::Bench),
-    /// What a node would go by: check it, or print it.
+    /// Check or print a node's configuration.
     #[command(subcommand)]
     Config(super::config::Verb),
-    /// Rules that produce executions.
+    /// Create, inspect and trigger schedules.
     #[command(subcommand)]
     Schedule(schedule::Verb),
-    /// Units of work: submit, watch, cancel.
+    /// Submit, inspect, retry and cancel executions (job runs).
     #[command(subcommand)]
     Execution(execution::Verb),
-    /// Many things at once: replay, discard, cancel, pause, resume or delete what matches.
+    /// Replay, cancel, pause or delete many objects at once.
     #[command(subcommand)]
     Operation(operation::Verb),
     #[command(flatten)]
     Control(super::control::Verb),
-    /// Lines of work that workers serve.
+    /// Manage queues.
     #[command(subcommand)]
     Queue(queue::Verb),
-    /// Concurrency keys: limits over all queues of a tenant.
+    /// Manage concurrency keys, which limit related jobs across queues.
     #[command(subcommand)]
     Key(key::Verb),
-    /// Kinds of work: pause one everywhere.
+    /// Pause and resume all jobs of one kind.
     #[command(subcommand)]
     Kind(kind::Verb),
-    /// Slow the cluster, a tenant, a queue, a kind or a key, for a time.
+    /// Temporarily slow down the cluster, a tenant, a queue, a kind or a key.
     #[command(subcommand)]
     Throttle(throttle::Verb),
-    /// Circuit breakers: keep work waiting while what it needs is down.
+    /// Manage circuit breakers, which hold jobs back while too many fail.
     #[command(subcommand, visible_alias = "circuit-breaker")]
     Brake(brake::Verb),
-    /// Who shares the cluster, with what bounds.
+    /// Manage tenants and their quotas.
     #[command(subcommand)]
     Tenant(tenant::Verb),
-    /// Run a command for every execution of a queue; see and drain workers.
+    /// Run a worker, or list and drain workers.
     #[command(alias = "workers")]
     Worker(Box<workers::Words>),
-    /// Other systems that run schedules: pg_cron, a host's cron, an HTTP service.
+    /// Manage external schedulers: pg_cron, a host's cron or an HTTP service.
     #[command(subcommand)]
     Provider(super::provide::Verb),
-    /// Who may call, and what: tokens and their roles.
+    /// Manage API tokens.
     #[command(subcommand)]
     Token(token::Verb),
-    /// What people changed, and why.
+    /// List, export and verify the audit log.
     #[command(subcommand)]
     Audit(audit::Verb),
-    /// The change feed: every change, in order, for other programs.
+    /// Enable and read the change feed.
     #[command(subcommand)]
     Feed(super::feed::Verb),
-    /// The cluster: status and members.
+    /// Show the cluster's status and manage its nodes.
     #[command(subcommand)]
     Cluster(cluster::Verb),
-    /// Backups: take one, check it, begin a new cluster from it.
+    /// Create, verify and restore backups.
     #[command(subcommand)]
     Backup(backup::Verb),
-    /// When a rule would fire, without storing it.
+    /// Show when a schedule rule would fire, without saving it.
     Preview(preview::Preview),
-    /// Holidays and other days on which schedules do not fire.
+    /// Manage calendars of holidays and other excluded days.
     #[command(subcommand)]
     Calendar(calendar::Verb),
-    /// The time zone data that the cluster plans with.
+    /// Show or update the cluster's time zone data.
     #[command(subcommand)]
     Tzdata(tzdata::Verb),
-    /// How many occurrences are coming, by minute.
+    /// Show how many scheduled runs are due in each minute ahead.
     Forecast(forecast::Forecast),
-    /// Bring schedules from elsewhere.
+    /// Import schedules from cron, systemd, Kubernetes or EventBridge.
     #[command(subcommand)]
     Import(import::What),
-    /// Offline work on a node's data.
+    /// Verify a stopped node's data directory.
     #[command(subcommand)]
     Store(super::store::Verb),
-    /// Print a script that completes commands and names: source <(punctual completions bash)
+    /// Print a shell completion script.
     Completions {
-        /// Which shell it is for.
+        /// Shell to complete for. Load the script with: source <(punctual completions bash)
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
-    /// For the script of `completions`: names that the last word may become.
+    /// Print the object names that complete the last word. Used by the completion scripts.
     #[command(hide = true)]
     Names { words: Vec<String> },
-    /// What a worker of root starts for a command of another user.
+    /// Run a command as another user. Used by workers that run as root.
     #[command(hide = true)]
     ExecAs { user: String, command: Vec<String> },
 }
@@ -327,13 +326,13 @@ impl Noun {
 /// Why, and how long, a queue, tenant, kind or the cluster is paused.
 #[derive(Debug, Args)]
 pub(super) struct PauseArgs {
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
     /// Resume automatically after a duration (2h), at a time of day (18:00) or at a timestamp.
     #[arg(long, value_name = "TIME", value_parser = future)]
     until: Option<Instant>,
-    /// Then come up to full speed in this time.
+    /// After resuming, ramp up to full speed over this duration.
     #[arg(long, value_name = "DURATION", requires = "until")]
     ramp: Option<Span>,
 }
@@ -341,10 +340,10 @@ pub(super) struct PauseArgs {
 /// Why, and how fast, it goes on.
 #[derive(Debug, Args)]
 pub(super) struct ResumeArgs {
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Come up to full speed in this time, from one lease a second.
+    /// Ramp up from one execution per second to full speed over this duration.
     #[arg(long, value_name = "DURATION")]
     ramp: Option<Span>,
 }
@@ -379,7 +378,7 @@ pub(super) fn span(text: &str) -> Result<Duration, String> {
 /// Reads a time that has passed, for clap: an instant, how long ago it was, or the last time that this machine's clock showed so.
 pub(super) fn past(text: &str) -> Result<Instant, String> {
     past_at(text, SystemClock.wall(), &jiff::tz::TimeZone::system()).ok_or_else(|| {
-        "write how long ago (12h), a time of day (18:00), or an instant (2026-03-01T18:00:00Z)"
+        "write how long ago (12h), a time of day (18:00), or a timestamp (2026-03-01T18:00:00Z)"
             .to_owned()
     })
 }

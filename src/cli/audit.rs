@@ -16,30 +16,30 @@ use punctual_wire::AuditRecord;
 /// Verbs of `audit`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Show what people changed, newest first.
+    /// List audit records, newest first.
     List(List),
-    /// Check the hash chain on each node of --server, or in an export; exit code 1 if it is broken.
+    /// Verify the hash chain on each node in --server, or in an export. Exits with 1 if it is broken.
     Verify(chain::Verify),
-    /// Print the whole log with its hash chain as JSON lines, oldest link first.
+    /// Print the whole audit log with its hash chain as JSON lines, oldest first.
     Export,
 }
 
 /// Filters of `audit list`.
 #[derive(Debug, Args)]
 pub(super) struct List {
-    /// Only this tenant and what belongs to it (--tenant does not count here).
+    /// Filter by tenant. This command ignores --tenant.
     #[arg(long, value_name = "NAME")]
     of_tenant: Option<String>,
-    /// Only this kind of object, such as schedule or queue; several with commas.
+    /// Filter by object type, such as schedule or queue. Separate several with commas.
     #[arg(long, value_name = "KIND")]
     object: Option<String>,
-    /// Only objects of this name.
+    /// Filter by object name.
     #[arg(long, value_name = "NAME")]
     id: Option<String>,
-    /// At or after this instant.
+    /// Only records at or after this time.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Before this instant.
+    /// Only records before this time.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     #[command(flatten)]

@@ -27,41 +27,41 @@ const HELD_SHOWN: usize = 100;
 /// Verbs of `backup`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Take a backup of a running cluster, from any machine. Payloads are in it: keep it as safe as the cluster.
+    /// Back up a running cluster. The backup contains job payloads, so store it securely.
     Create {
-        /// The directory in which it gets a folder of its own; - writes a tar archive to standard output.
+        /// Directory in which to create the backup. `-` writes a tar archive to standard output.
         #[arg(value_name = "DIR")]
         to: PathBuf,
     },
-    /// Show the backups in a directory.
+    /// List the backups in a directory.
     List {
-        /// Where they are.
+        /// Directory that contains the backups.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
-    /// Read all of a backup: is every file as it was written, and is the state sound?
+    /// Check a backup's checksums and the consistency of its data.
     Verify {
-        /// The backup's own folder.
+        /// Directory of one backup.
         #[arg(value_name = "BACKUP")]
         backup: PathBuf,
     },
-    /// Make the data directory of the first node of a new cluster.
+    /// Restore a backup as the data directory of a new cluster's first node.
     Restore(Restore),
 }
 
 /// What `restore` is given.
 #[derive(Debug, Args)]
 pub(super) struct Restore {
-    /// The backup's own folder.
+    /// Directory of one backup.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
-    /// Configuration file with which the node will be started.
+    /// Configuration file of the node that will use the restored data.
     #[arg(long, short, value_name = "FILE", required_unless_present = "dev")]
     config: Option<PathBuf>,
-    /// It will be started with --dev.
+    /// Restore for a node that will be started with --dev.
     #[arg(long)]
     dev: bool,
-    /// The data directory to make, if the node will be started with this flag too; it must be empty or absent.
+    /// Data directory to create, if the node will also be started with this flag. It must be empty or absent.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
@@ -260,13 +260,11 @@ fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
             ));
         }
         output.line(&format!(
-            "{count} attempts were running when the backup was made. They end as lost when the node starts, and their retry \
-             policy decides; whatever they did since is not known here"
+            "{count} attempts were running when the backup was made. When the node starts, their leases expire and their retry policies apply. The backup does not record what they did afterwards"
         ));
     }
     output.line(&format!(
-        "{}: the state as of {}, for node {} of the new cluster {:?}. Start it; other nodes join it, empty: punctual cluster \
-         add-member",
+        "{}: restored the state as of {} for node {} of the new cluster {:?}. Start this node, then add empty nodes with `punctual cluster add-member`",
         config.data_dir.display(),
         manifest.log_time,
         config.node_id,

@@ -29,13 +29,13 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(super) struct Bench {
-    /// Executions in each step.
+    /// Number of executions in each benchmark step.
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=1_000_000))]
     count: u32,
-    /// Calls in flight.
+    /// Number of concurrent requests.
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1_000))]
     callers: u32,
-    /// Size of each payload.
+    /// Size of each payload in bytes.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(..=32_768))]
     payload_bytes: u16,
 }
@@ -71,14 +71,14 @@ pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Resu
         .call::<IgnoredAny>(made.header("if-none-match", Some("*")))
         .await?;
     output.note(&format!(
-        "Running {} executions in queue {queue}. Other work may be late meanwhile.",
+        "Running {} executions in queue {queue}. Other jobs may be delayed during the benchmark.",
         2 * bench.count
     ));
     let steps = measure(bench, (client, &queue), output)
         .await
         .inspect_err(|_| {
             output.note(&format!(
-                "Queue {queue} is left, with the work that was not done."
+                "Queue {queue} was not deleted, because it still has unfinished executions."
             ));
         })?;
     if output.is_json() {
@@ -111,10 +111,10 @@ async fn measure(
         json!({"kind": "bench", "queue": queue, "payload": "x".repeat(bench.payload_bytes.into())});
     let mut all = Vec::new();
     for (name, size, submits) in [
-        ("submit, 1 a call", 1, true),
-        ("claim and complete, 1 a call", 1, false),
-        ("submit, 100 a call", BATCH, true),
-        ("claim and complete, 100 a call", BATCH, false),
+        ("submit, 1 per request", 1, true),
+        ("claim and complete, 1 per request", 1, false),
+        ("submit, 100 per request", BATCH, true),
+        ("claim and complete, 100 per request", BATCH, false),
     ] {
         let began = Instant::now();
         let step = Step {
@@ -175,7 +175,7 @@ impl Step<'_> {
         while self.done.get() < self.count {
             if self.moved_at.get().elapsed() > PATIENCE {
                 return Err(Failure::other(format!(
-                    "no work came for {} s; `punctual queue explain {}` says why",
+                    "no job arrived for {} s; run `punctual queue explain {}` to see why",
                     PATIENCE.as_secs(),
                     self.queue
                 )));

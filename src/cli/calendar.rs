@@ -16,53 +16,53 @@ use punctual_wire::{Calendar, Move, Moves, Schedule};
 /// Verbs of `calendar`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Create one or replace it; its schedules follow.
+    /// Create or replace a calendar. Schedules that use it are updated.
     Put {
-        /// The calendar as JSON; `-` is standard input. Flags add to it.
+        /// Read the calendar from a JSON file. `-` is standard input. Flags add to it.
         #[arg(long, short, value_name = "FILE")]
         file: Option<PathBuf>,
         #[command(flatten)]
         days: Days,
     },
-    /// Add days to one and keep the rest.
+    /// Add days to a calendar and keep the existing ones.
     Add(Days),
-    /// Show one.
+    /// Show a calendar.
     Get(Which),
-    /// Show all.
+    /// List calendars.
     List(PageArgs),
-    /// Its last ten definitions.
+    /// List the last ten versions of a calendar.
     Generations(Which),
-    /// The schedules that name it.
+    /// List the schedules that use a calendar.
     Schedules {
         #[command(flatten)]
         which: Which,
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Delete one that no schedule names.
+    /// Delete a calendar that no schedule uses.
     Delete(Which),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Which {
-    /// Its name.
+    /// Calendar name.
     calendar: String,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Days {
-    /// Its name.
+    /// Calendar name.
     calendar: String,
-    /// A date (2027-12-24) or a yearly rule ('25 DEC *', easter+1); may be given several times.
+    /// Exclude a date (2027-12-24) or a yearly rule ('25 DEC *', easter+1). Repeatable.
     #[arg(long, value_name = "DAY")]
     exclude: Vec<String>,
-    /// An exception from what is excluded, written in the same way.
+    /// Make an exception to the excluded days. Same format as --exclude.
     #[arg(long, value_name = "DAY")]
     include: Vec<String>,
-    /// Free text.
+    /// Free-text description.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Show which schedules would move; change nothing.
+    /// Show which schedules would move without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -88,8 +88,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::Put { file, days } => {
             let body = Body::from_file(file.as_deref())?;
             let base = serde_json::to_string(&body).and_then(|text| serde_json::from_str(&text));
-            let base =
-                base.map_err(|why| Failure::usage(format!("--file is no calendar: {why}")))?;
+            let base = base
+                .map_err(|why| Failure::usage(format!("--file is not a valid calendar: {why}")))?;
             put(days, body, base, client, output).await?;
         }
         Verb::Add(days) => {

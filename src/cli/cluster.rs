@@ -13,49 +13,49 @@ use punctual_wire::{AddMember, Cluster, TransferLeadership};
 /// Verbs of `cluster`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Who leads, who belongs to it, how far each has come.
+    /// Show the leader, the members and their replication progress.
     Status,
     /// Add an empty node that was started with --join.
     AddMember {
-        /// Its node_id; never one that was used before.
+        /// The new node's node_id. It must never have been used in this cluster.
         #[arg(long, value_name = "N")]
         node: u64,
-        /// host:port of its peer listener.
+        /// Address of the new node's peer port.
         #[arg(long, value_name = "HOST:PORT")]
         peer: String,
-        /// URL of its API.
+        /// URL of the new node's API.
         #[arg(long, value_name = "URL")]
         api: String,
-        /// Leave it without a vote.
+        /// Add the node as a learner, which replicates data but does not vote.
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a node, dead or alive.
+    /// Remove a node, whether it is running or not.
     RemoveMember {
-        /// Its number in `cluster status`.
+        /// Node id, as shown by `cluster status`.
         node: u64,
     },
-    /// Give the vote of a dead node to the one that waits under its node_id (auto_replace = false).
+    /// Replace a lost voter with the waiting node that has the same node_id. Needed only with auto_replace = false.
     Replace {
-        /// The node_id of both.
+        /// The node_id that the lost node and its replacement share.
         node: u64,
     },
-    /// Hand leadership to another node.
+    /// Transfer leadership to another node.
     Transfer {
-        /// To whom (default: the one that is furthest).
+        /// Node id of the new leader (default: the most up-to-date voter).
         #[arg(long, value_name = "N")]
         to: Option<u64>,
     },
-    /// Fire and grant nothing until resumed; running work goes on.
+    /// Stop firing schedules and starting executions. Running executions continue.
     Pause(PauseArgs),
-    /// Fire and grant again.
+    /// Resume a paused cluster.
     Resume {
         #[command(flatten)]
         resume: ResumeArgs,
     },
-    /// Shorten the log of the node that answers by a snapshot. For a backup: punctual backup create.
+    /// Take a snapshot on the responding node and truncate its log. For backups, use `punctual backup create`.
     Snapshot,
-    /// Vouch for the leader's wall clock as it is now, when nobody else confirms it.
+    /// Trust the leader's current wall clock when no other node confirms it.
     AcceptClock,
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.remove_member(node).await?;
             output.answer(&answer, |_| {
                 output.line(&match known.iter().any(|m| m.node == node) {
-                    true => format!("node {node} is removed"),
+                    true => format!("removed node {node}"),
                     false => format!("node {node} is not a member; nothing was changed"),
                 });
             });
@@ -98,8 +98,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             output.answer(&answer, |t| {
                 let leader = t
                     .leader
-                    .map_or_else(|| "nobody yet".into(), |n| format!("node {n}"));
-                output.line(&format!("{leader} leads"));
+                    .map_or_else(|| "no node".into(), |n| format!("node {n}"));
+                output.line(&format!("{leader} is the leader"));
             });
         }
         Verb::Pause(pause) => {
@@ -113,7 +113,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::AcceptClock => {
             let answer = client.accept_clock().await?;
             output.answer(&answer, |_| {
-                output.line("time follows the leader's wall clock");
+                output.line("the cluster now follows the leader's wall clock");
             });
         }
         Verb::Snapshot => {
@@ -134,7 +134,7 @@ async fn replace(name: u64, client: &Client, output: &Output) -> Result<(), Fail
         .find(|m| m.name == name && m.node != name && !m.voter)
     else {
         return Err(Failure::other(format!(
-            "no node waits to replace node {name}: start one with that node_id and an empty data directory"
+            "no node is waiting to replace node {name}; start one with that node_id and an empty data directory"
         )));
     };
     let body = AddMember {
@@ -151,7 +151,7 @@ async fn add(body: &AddMember, client: &Client, output: &Output) -> Result<(), F
     let look = async || {
         joining(node, client)
             .await
-            .unwrap_or_else(|| (None, format!("node {node} catches up")))
+            .unwrap_or_else(|| (None, format!("node {node} is catching up")))
     };
     let answer = Progress::new(output)
         .during(client.add_member(body), look)
@@ -182,7 +182,7 @@ fn show(cluster: &Cluster, output: &Output) {
     let number = |n: Option<u64>| n.map(|n| n.to_string()).unwrap_or_default();
     let leader = cluster
         .leader
-        .map_or_else(|| "none known".into(), |n| format!("node {n}"));
+        .map_or_else(|| "unknown".into(), |n| format!("node {n}"));
     let in_office = match cluster.in_office {
         Some(true) => "yes",
         Some(false) => "not yet",
@@ -199,12 +199,12 @@ fn show(cluster: &Cluster, output: &Output) {
     let totals = &cluster.totals;
     output.record(&[
         (
-            "answered by",
+            "responding node",
             format!("node {} ({})", cluster.node, cluster.version),
         ),
         ("feature level", cluster.feature_level.to_string()),
         ("leader", leader),
-        ("in office", in_office.to_owned()),
+        ("leader ready", in_office.to_owned()),
         ("paused", paused.unwrap_or_default()),
         ("term", cluster.term.to_string()),
         ("applied", number(cluster.applied_index)),
@@ -221,11 +221,11 @@ fn show(cluster: &Cluster, output: &Output) {
     if let Some(leader) = leads.filter(|m| m.node != cluster.node) {
         let api = &leader.api;
         output.note(&format!(
-            "how far each is, the leader knows: punctual --server {api} cluster status"
+            "for replication progress, ask the leader: punctual --server {api} cluster status"
         ));
     }
     if cluster.joint {
-        output.note("a change of members is under way");
+        output.note("a membership change is in progress");
     }
 }
 
@@ -236,18 +236,18 @@ fn clock_shown(cluster: &Cluster) -> String {
     };
     match clock.confirmed {
         true if clock.ahead_ms < -1_000 => format!(
-            "confirmed; {} ms behind the cluster's time, which goes at half speed until they meet",
+            "confirmed; {} ms behind the cluster's time, which runs at half speed until they agree",
             clock.ahead_ms.unsigned_abs()
         ),
         true => match clock.corrected_at {
             Some(at) => format!(
-                "confirmed; last set at {at} ({:+} ms in all)",
+                "confirmed; last corrected at {at} ({:+} ms in total)",
                 clock.corrected_ms
             ),
             None => "confirmed".to_owned(),
         },
         false => format!(
-            "NOT CONFIRMED: the leader's wall clock is {:+} ms from the cluster's time. Set it right, or accept it: \
+            "NOT CONFIRMED: the leader's wall clock is {:+} ms from the cluster's time. Correct the clock, or accept it with: \
              punctual cluster accept-clock",
             clock.ahead_ms
         ),

@@ -23,7 +23,7 @@ const SHOWN_OF_LINE: usize = 3;
 /// Libraries that programs schedule with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Library {
-    /// The Rust crate `cron`, with zones of `chrono-tz`.
+    /// The Rust crate `cron`, with time zones from `chrono-tz`.
     RustCron,
 }
 
@@ -60,7 +60,7 @@ fn show(found: &Comparison, output: &Output) {
     refusals(found, "", output);
     if let Some(cron) = &found.compared_as {
         output.line(&format!(
-            "the cron crate wants a second in front: compared with {cron}"
+            "the cron crate needs a seconds field; comparing with {cron}"
         ));
     }
     if !found.differences.is_empty() {
@@ -91,21 +91,23 @@ fn show(found: &Comparison, output: &Output) {
     }
     if !found.complete && found.refused_there.is_none() {
         output.note(
-            "so many times that the rest of the year was not compared; --after goes on from there",
+            "the rule fires too often to compare the whole year; use --after to continue from that point",
         );
     }
     if let Some(rule) = &found.rule_as_there {
-        output.line(&format!("the same days and times as there: {rule}"));
+        output.line(&format!(
+            "to fire at the same times as the cron crate, use: {rule}"
+        ));
     }
 }
 
 /// What one side does not take as it is.
 fn refusals(found: &Comparison, place: &str, output: &Output) {
     if let Some(refused) = &found.refused_there {
-        output.line(&format!("{place}refused by the cron crate: {refused}"));
+        output.line(&format!("{place}rejected by the cron crate: {refused}"));
     }
     if let Some(refused) = &found.refused_here {
-        output.line(&format!("{place}refused here: {refused}"));
+        output.line(&format!("{place}rejected by Punctual: {refused}"));
     }
 }
 

@@ -14,9 +14,9 @@ use punctual_base::time::Clock;
 /// Verbs of `config`; both take what `serve` takes.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Read a configuration as `serve` would, and name every mistake with its fix.
+    /// Check a configuration as `serve` would, and report every error.
     Check(Box<Settings>),
-    /// Print every setting as a node would go by it, and where it comes from; never a secret.
+    /// Print every effective setting and its source. Secrets are never printed.
     Dump(Box<Settings>),
 }
 
@@ -35,7 +35,7 @@ pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
                 output.note(&format!("warning: {warning}"));
             }
             output.line(&format!(
-                "node {} of cluster {} can start with this",
+                "node {} of cluster {} can start with this configuration",
                 config.node_id, config.cluster_name
             ));
         }

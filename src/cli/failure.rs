@@ -128,10 +128,10 @@ impl Failure {
                     lines.push(format!("  at {}: {}", place.pointer, place.detail));
                 }
                 if let Some(revision) = &problem.current_revision {
-                    lines.push(format!("  the revision now is {revision}"));
+                    lines.push(format!("  the current revision is {revision}"));
                 }
                 if let Some(blocker) = &problem.blocker {
-                    lines.push(format!("  in the way: execution {blocker}"));
+                    lines.push(format!("  blocked by execution {blocker}"));
                 }
                 if !problem.request_id.is_empty() {
                     lines.push(format!("  request {}", problem.request_id));
@@ -139,8 +139,8 @@ impl Failure {
                 lines
             }
             Self::Call(error @ Error::Unavailable { .. }) => vec![
-                format!("no server could be used: {error}"),
-                "  check that it runs, and --server or PUNCTUAL_SERVER; if one was reached, a write may have happened"
+                format!("no server is available: {error}"),
+                "  check that the server is running and that --server or PUNCTUAL_SERVER is correct; a write that timed out may still have been applied"
                     .into(),
             ],
             Self::Call(error) => vec![error.to_string()],

@@ -16,15 +16,15 @@ const POLL: Duration = Duration::from_secs(20);
 /// Verbs of `feed`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Record events from now on, or change how long they are kept.
+    /// Start recording events, or change how long they are kept.
     Enable {
-        /// How long events are kept; a day by default.
+        /// How long to keep events (default: 1d).
         #[arg(long, value_name = "DURATION")]
         retention: Option<Span>,
     },
-    /// Record no more. Consumers must begin anew afterwards.
+    /// Stop recording events. Consumers must start over if the feed is enabled again.
     Disable,
-    /// Show whether it is on.
+    /// Show whether the feed is enabled.
     Status,
     /// Print events, oldest first, one per line.
     Read(Read),
@@ -33,22 +33,22 @@ pub(super) enum Verb {
 /// What `feed read` is given.
 #[derive(Debug, Args)]
 pub(super) struct Read {
-    /// Where to begin: behind an event's id or a log index; oldest; now.
+    /// Start after this event id or log index. Also accepts `oldest` and `now`.
     #[arg(long, value_name = "POSITION", default_value = "oldest")]
     after: String,
-    /// Wait for more, until Ctrl-C.
+    /// Keep waiting for new events, until Ctrl-C.
     #[arg(long, short)]
     follow: bool,
-    /// Only of this tenant (--tenant does not count here).
+    /// Filter by tenant. This command ignores --tenant.
     #[arg(long, value_name = "NAME")]
     of_tenant: Option<String>,
-    /// Only this action (execution.succeeded) or kind of object (schedule); several with commas.
+    /// Filter by action (execution.succeeded) or object type (schedule). Separate several with commas.
     #[arg(long)]
     action: Option<String>,
-    /// Only work of this queue.
+    /// Filter by queue.
     #[arg(long)]
     queue: Option<String>,
-    /// Only work of this kind.
+    /// Filter by job kind.
     #[arg(long)]
     kind: Option<String>,
 }

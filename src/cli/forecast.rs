@@ -16,16 +16,16 @@ const SHOWN: usize = 10;
 /// What `forecast` is given.
 #[derive(Debug, Args)]
 pub(super) struct Forecast {
-    /// The first minute (default: now).
+    /// Start of the forecast (default: now).
     #[arg(long, value_name = "TIME")]
     start: Option<Instant>,
-    /// How many minutes (default: a day). More than 60 are shown by the hour.
+    /// Length of the forecast in minutes (default: one day). More than 60 are grouped by hour.
     #[arg(long, value_name = "N")]
     minutes: Option<u32>,
-    /// Only schedules of this queue.
+    /// Filter by queue.
     #[arg(long)]
     queue: Option<String>,
-    /// Of all tenants.
+    /// Include all tenants.
     #[arg(long)]
     all_tenants: bool,
 }
@@ -50,7 +50,7 @@ pub(super) async fn run(args: Forecast, client: &Client, output: &Output) -> Res
                 ]
             });
         output.table(
-            &["FROM", "OCCURRENCES", "MOST IN A MINUTE"],
+            &["FROM", "OCCURRENCES", "PEAK PER MINUTE"],
             &rows.collect::<Vec<_>>(),
         );
         let rows = it.busiest.iter().take(SHOWN).cloned();

@@ -1,14 +1,35 @@
-//! What `--help` says beyond each command's own words: examples, and the options of all commands once.
+//! Additions to `--help`: command groups, examples, and the global options shown only once.
 //!
 //! Callers: `cli::run`. Invariant: every command has an example, of its own or from `examples.txt`, whose lines all parse.
 
+use clap::builder::StyledStr;
 use clap::{Command, CommandFactory};
 
 use super::Arguments;
 
 const EXAMPLES: &str = include_str!("examples.txt");
-const GLOBAL: &str =
-    "Options of every command (--server, --tenant, --output, --watch, …): punctual --help";
+pub(super) const GLOBAL: &str =
+    "For global options (--server, --tenant, --output, --watch, …), see: punctual --help";
+
+/// Headings of the top-level help, with the everyday commands first.
+const GROUPS: &[(&str, &str)] = &[
+    ("Everyday", "status schedule execution worker queue preview"),
+    ("Schedules", "import calendar forecast tzdata"),
+    (
+        "Limits and bulk changes",
+        "operation throttle brake key kind",
+    ),
+    (
+        "Schedules as code",
+        "validate diff plan approve reject apply adopt rollback export plans policy",
+    ),
+    (
+        "External jobs and drift",
+        "provider resource drift quarantine move",
+    ),
+    ("Tenants and access", "tenant token audit feed"),
+    ("Servers", "serve config cluster backup store bench"),
+];
 
 /// The whole command line. The options of all commands are shown only `at_top`, where no command is named.
 pub(super) fn command(at_top: bool) -> Command {
@@ -17,9 +38,52 @@ pub(super) fn command(at_top: bool) -> Command {
         let version = format!("{} ({commit})", env!("CARGO_PKG_VERSION"));
         command = command.long_version(&*version.leak());
     }
+    let template = top_template(&command);
     command
+        .help_template(template)
         .mut_args(|arg| arg.hide(!at_top))
         .mut_subcommands(|noun| with_examples(noun, "punctual"))
+}
+
+/// The visible top-level commands by heading. A command that is in no group is listed under "Other".
+pub(super) fn grouped(top: &Command) -> Vec<(&'static str, Vec<&Command>)> {
+    let mut rest: Vec<_> = top.get_subcommands().filter(|c| !c.is_hide_set()).collect();
+    let mut groups = Vec::new();
+    for (heading, names) in GROUPS {
+        let commands = names
+            .split(' ')
+            .filter_map(|name| top.find_subcommand(name));
+        rest.retain(|command| !names.split(' ').any(|name| name == command.get_name()));
+        groups.push((*heading, commands.collect()));
+    }
+    groups.push(("Other", rest));
+    groups
+}
+
+/// Clap lists all commands under one heading, so the grouped list is written into the template.
+fn top_template(top: &Command) -> StyledStr {
+    let styles = top.get_styles();
+    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    for (heading, commands) in grouped(top) {
+        text += &format!("\n{header}{heading}:{header:#}\n");
+        for command in commands {
+            let about = command
+                .get_about()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            let summary = about.split(". ").next().unwrap_or_default();
+            let name = command.get_name();
+            text += &format!("  {literal}{name:12}{literal:#} {summary}");
+            text.extend(
+                command
+                    .get_visible_aliases()
+                    .map(|alias| format!(" (alias: {alias})")),
+            );
+            text.push('\n');
+        }
+    }
+    format!("{text}\n{header}Global options:{header:#}\n{{options}}{{after-help}}").into()
 }
 
 fn with_examples(command: Command, above: &str) -> Command {
@@ -69,6 +133,26 @@ mod tests {
         for line in EXAMPLES.lines() {
             let parsed = all.try_get_matches_from_mut(line.split(' '));
             assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
+        }
+    }
+
+    #[test]
+    fn the_top_level_help_lists_each_command_once_under_a_heading() {
+        let mut top = command(true);
+        for name in GROUPS.iter().flat_map(|(_, names)| names.split(' ')) {
+            assert!(top.find_subcommand(name).is_some(), "{name}");
+        }
+        let help = top.clone().render_help().to_string();
+        assert!(help.contains("Everyday:\n  status "), "{help}");
+        assert!(help.contains("circuit-breaker"), "{help}");
+        for below in top.get_subcommands_mut() {
+            let lines = help.matches(&format!("\n  {} ", below.get_name())).count();
+            assert_eq!(
+                lines,
+                usize::from(!below.is_hide_set()),
+                "{}",
+                below.get_name()
+            );
         }
     }
 

@@ -15,36 +15,36 @@ use punctual_wire::{KeyLimits, Rate};
 /// Verbs of `key`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Set its limits, over all queues of the tenant; what is not named has no bound.
+    /// Set a key's limits, which apply across the tenant's queues. Omitted limits are removed.
     Put {
-        /// The key, as schedules and executions name it.
+        /// Concurrency key.
         key: String,
-        /// Most live leases.
+        /// Maximum number of executions running at once.
         #[arg(long, value_name = "N")]
         max_leased: Option<u32>,
         #[command(flatten)]
         rate: RateArgs,
-        /// Show what would happen; change nothing.
+        /// Show what would change without changing it.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Show its limits, and what it holds back.
+    /// Show a key's limits and usage.
     Get {
-        /// As schedules and executions name it.
+        /// Concurrency key.
         key: String,
     },
-    /// Show those that have limits or are paused.
+    /// List the keys that have limits or are paused.
     List(PageArgs),
-    /// Grant nothing of it until resumed.
+    /// Stop starting executions with this key.
     Pause {
-        /// As schedules and executions name it.
+        /// Concurrency key.
         key: String,
         #[command(flatten)]
         pause: PauseArgs,
     },
-    /// Grant it again.
+    /// Resume a paused key.
     Resume {
-        /// As schedules and executions name it.
+        /// Concurrency key.
         key: String,
         #[command(flatten)]
         resume: ResumeArgs,
@@ -53,10 +53,10 @@ pub(super) enum Verb {
 
 #[derive(Debug, Args)]
 pub(super) struct RateArgs {
-    /// Most leases in a span of time, such as 10/1m.
+    /// Maximum number of executions started per period, such as 10/1m.
     #[arg(long, value_name = "N/DURATION", value_parser = rate)]
     rate: Option<(u32, String)>,
-    /// How many of them may go at once (default: 1).
+    /// Number of executions that may start at the same moment under --rate (default: 1).
     #[arg(long, value_name = "N", requires = "rate")]
     burst: Option<u32>,
 }
@@ -72,19 +72,19 @@ impl RateArgs {
 
 #[derive(Debug, Default, Args)]
 pub(super) struct PlacementArgs {
-    /// Share the limits of this key with other work.
+    /// Concurrency key. Executions with the same key share its limits.
     #[arg(long, value_name = "KEY")]
     concurrency_key: Option<String>,
-    /// Slots of that key that it takes (default: 1).
+    /// Number of the key's slots that one execution uses (default: 1).
     #[arg(long, value_name = "N")]
     key_slots: Option<u32>,
-    /// A label that its worker must show; may be given several times.
+    /// Run only on workers with this label. Repeatable.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     requires: Vec<(String, String)>,
-    /// A label of the workers that get it first; may be given several times.
+    /// Prefer workers with this label. Repeatable.
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     prefers: Vec<(String, String)>,
-    /// How long it waits for one of them (default: 10s).
+    /// How long to wait for a preferred worker (default: 10s).
     #[arg(long, value_name = "DURATION")]
     prefers_wait: Option<String>,
 }
@@ -108,7 +108,7 @@ impl PlacementArgs {
 fn rate(text: &str) -> Result<(u32, String), String> {
     let parts = text.split_once('/');
     let read = parts.and_then(|(count, per)| Some((count.parse().ok()?, per.to_owned())));
-    read.ok_or_else(|| "write a number and a span of time, such as 10/1m".into())
+    read.ok_or_else(|| "write a count and a duration, such as 10/1m".into())
 }
 
 pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
@@ -150,7 +150,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
 
 pub(super) fn shown_rate(rate: Option<&Rate>) -> String {
     rate.map_or_else(
-        || "no bound".into(),
+        || "no limit".into(),
         |rate| format!("{} in {}", rate.count, rate.per),
     )
 }
@@ -166,7 +166,7 @@ fn fields(key: &KeyLimits) -> [(&'static str, String); 6] {
         (
             "max leased",
             key.max_leased
-                .map_or_else(|| "no bound".into(), |n| n.to_string()),
+                .map_or_else(|| "no limit".into(), |n| n.to_string()),
         ),
         ("rate", shown_rate(key.rate.as_ref())),
         ("leased", number(key.leased)),

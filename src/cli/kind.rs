@@ -14,18 +14,18 @@ use punctual_wire::KindPause;
 /// Verbs of `kind`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Show those that are paused.
+    /// List paused kinds.
     List(PageArgs),
-    /// Grant nothing of it, in any queue and of any tenant, until resumed.
+    /// Stop starting executions of this kind, in all queues and tenants.
     Pause {
-        /// Its name.
+        /// Job kind.
         kind: String,
         #[command(flatten)]
         pause: PauseArgs,
     },
-    /// Grant it again.
+    /// Resume a paused kind.
     Resume {
-        /// Its name.
+        /// Job kind.
         kind: String,
         #[command(flatten)]
         resume: ResumeArgs,

@@ -113,7 +113,7 @@ fn run(words: &[OsString]) -> ExitCode {
         );
         let done = match is_watched {
             true if !READS.contains(&verb(&matches)) => Err(Failure::usage(
-                "--watch is for commands that only read, such as list, get and status",
+                "--watch works only with read-only commands, such as list, get and status",
             )),
             true => in_tenant(arguments, &matches)
                 .and_then(|arguments| dispatch(arguments, output.on_a_new_screen())),

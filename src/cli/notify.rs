@@ -7,19 +7,20 @@ use serde_json::json;
 
 use super::body::Body;
 
-const HEADING: &str = "Notices";
+const HEADING: &str = "Notifications";
 
 /// Who is told what.
 #[derive(Debug, Args)]
 pub(super) struct NotifyArgs {
-    /// Give notice of this: dead_lettered, failed, succeeded; of a schedule also skipped, paused_itself, not_succeeded_within:2h.
-    /// Of a brake: brake_engaged, brake_released. May be given several times.
+    /// Event to notify on: dead_lettered, failed or succeeded. Schedules also have skipped, paused_itself and
+    /// not_succeeded_within:2h. Circuit breakers have brake_engaged and brake_released. Repeatable.
     #[arg(long, value_name = "EVENT", help_heading = HEADING)]
     notify_on: Vec<String>,
-    /// Post notices to this URL, such as an incoming webhook of Slack; without --notify-on, when it has failed for good.
+    /// Post notifications to this URL, such as a Slack incoming webhook. Without --notify-on, only permanent failures are
+    /// posted.
     #[arg(long, value_name = "URL", help_heading = HEADING)]
     notify_post: Option<String>,
-    /// Queue of notices, for a worker of yours.
+    /// Send notifications to this queue, for your own worker to handle.
     #[arg(long, value_name = "QUEUE", help_heading = HEADING)]
     notify_queue: Option<String>,
 }

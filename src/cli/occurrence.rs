@@ -25,34 +25,34 @@ const BRIEF_CHARS: usize = 500;
 /// A rule on the command line.
 #[derive(Debug, Default, Args)]
 pub(super) struct RuleArgs {
-    /// A cron expression of five, six or seven fields, or an alias such as @daily.
+    /// Cron expression with five, six or seven fields, or an alias such as @daily.
     #[arg(long, value_name = "EXPR", group = "kind_of_rule")]
     cron: Option<String>,
-    /// Every so often, such as 5m.
+    /// Fire at a fixed interval, such as 5m.
     #[arg(long, value_name = "DURATION", group = "kind_of_rule")]
     every: Option<String>,
-    /// Once: an instant with an offset, or a local time with --time-zone.
+    /// Fire once, at a timestamp with an offset or at a local time in --time-zone.
     #[arg(long, value_name = "TIME", group = "kind_of_rule")]
     at: Option<String>,
-    /// So long after the execution before it ended.
+    /// Fire this long after the previous execution finished.
     #[arg(long, value_name = "DURATION", group = "kind_of_rule")]
     after_end: Option<String>,
-    /// IANA zone in which the rule is read, such as Europe/Berlin.
+    /// IANA time zone of the rule, such as Europe/Berlin.
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
-    /// No occurrence before this instant.
+    /// Do not fire before this timestamp.
     #[arg(long, value_name = "TIME")]
     start_at: Option<String>,
-    /// No occurrence after this instant.
+    /// Do not fire after this timestamp.
     #[arg(long, value_name = "TIME")]
     end_at: Option<String>,
-    /// Spread due times over this much time after the nominal one.
+    /// Delay each run by up to this duration, to spread load.
     #[arg(long, value_name = "DURATION")]
     jitter: Option<String>,
-    /// Do not fire on the days that this calendar excludes; may be given several times.
+    /// Do not fire on the days that this calendar excludes. Repeatable.
     #[arg(long = "calendar", value_name = "NAME")]
     calendars: Vec<String>,
-    /// Move an occurrence on an excluded day instead of skipping it: next or previous.
+    /// Move a run on an excluded day instead of skipping it: next or previous.
     #[arg(long, value_name = "DAY")]
     roll: Option<String>,
 }

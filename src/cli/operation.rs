@@ -18,34 +18,34 @@ use punctual_wire::{
 /// Verbs of `operation`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Do one thing to everything that matches now.
+    /// Apply an action to everything that matches the filters now.
     #[command(after_help = "\
 Examples:
   punctual operation start replay --group 5c0d2a7be1f94366 --dry-run
   punctual operation start replay --group 5c0d2a7be1f94366 --canary 10 --reason 'the mail server is back'
   punctual operation start cancel --queue reports --state waiting --state ready")]
     Start(Box<Start>),
-    /// Show one with its progress.
+    /// Show an operation and its progress.
     Get {
-        /// Its name.
+        /// Operation id.
         operation: String,
     },
-    /// Show many, newest first.
+    /// List operations, newest first.
     List(PageArgs),
-    /// Stop one until it is resumed.
+    /// Pause an operation.
     Pause(Which),
-    /// Let one go on where it stopped.
+    /// Resume a paused operation.
     Resume(Which),
-    /// End one; what was done stays done.
+    /// Stop an operation permanently. Changes that it already made are kept.
     Abort(Which),
 }
 
 /// One operation, and why it is steered.
 #[derive(Debug, Args)]
 pub(super) struct Which {
-    /// Its name.
+    /// Operation id.
     operation: String,
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -72,15 +72,15 @@ enum Action {
 /// What `operation start` is given.
 #[derive(Debug, Args)]
 pub(super) struct Start {
-    /// What is done.
+    /// Action to apply.
     #[arg(value_enum)]
     action: Action,
     #[command(flatten)]
     filter: Filter,
-    /// End the leases of running executions at once, instead of asking their workers; for cancel.
+    /// With cancel: revoke the leases of running executions immediately instead of asking their workers to stop.
     #[arg(long)]
     now: bool,
-    /// New queue, priority, retry or timeouts, such as '{"priority": 7}'; for update-schedules.
+    /// With update-schedules: the new queue, priority, retry or timeouts, such as '{"priority": 7}'.
     #[arg(long, value_name = "JSON", value_parser = |text: &str| text.parse::<serde_json::Value>())]
     set: Option<serde_json::Value>,
     #[command(flatten)]
@@ -91,36 +91,36 @@ pub(super) struct Start {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(super) struct Filter {
-    /// To all that the tenant has.
+    /// Match everything in the tenant.
     #[arg(long, conflicts_with_all = [
         "schedule", "queue", "kind", "label", "group", "states", "due_from", "due_to", "made_by",
     ])]
     all: bool,
-    /// Only this schedule, or its executions.
+    /// Match this schedule, or its executions.
     #[arg(long)]
     schedule: Option<String>,
-    /// Only of this queue.
+    /// Filter by queue.
     #[arg(long)]
     queue: Option<String>,
-    /// Only of this kind.
+    /// Filter by job kind.
     #[arg(long)]
     kind: Option<String>,
-    /// Only with this label.
+    /// Filter by label.
     #[arg(long, value_name = "NAME=VALUE")]
     label: Option<String>,
-    /// Only dead letters of this group of `execution dead-letters`.
+    /// Only dead letters in this group, as shown by `execution dead-letters`.
     #[arg(long)]
     group: Option<String>,
-    /// Only executions in this state; may be given several times.
+    /// Only executions in this state. `running` and `failed` are accepted too. Repeatable.
     #[arg(long = "state", value_name = "STATE", value_parser = state)]
     pub(super) states: Vec<ExecutionState>,
-    /// Only executions that were due since: 12h (ago), 18:00, or an instant.
+    /// Only executions due since this time: 12h (ago), 18:00 or a timestamp.
     #[arg(long = "since", alias = "due-from", value_name = "TIME", value_parser = past)]
     due_from: Option<Instant>,
-    /// Only executions that were due before: written as --since.
+    /// Only executions due before this time. Same format as --since.
     #[arg(long = "until", alias = "due-to", value_name = "TIME", value_parser = past)]
     due_to: Option<Instant>,
-    /// Only executions that this operation made.
+    /// Only executions that this operation created.
     #[arg(long, value_name = "OPERATION")]
     made_by: Option<String>,
 }
@@ -152,25 +152,25 @@ fn state(word: &str) -> Result<ExecutionState, String> {
 /// How carefully.
 #[derive(Debug, Args)]
 pub(super) struct Care {
-    /// Most things in a second.
+    /// Maximum number of objects processed per second.
     #[arg(long, value_name = "N")]
     rate: Option<u32>,
-    /// Come up to that rate in this time.
+    /// Ramp up to --rate over this duration.
     #[arg(long, value_name = "DURATION")]
     ramp: Option<Span>,
-    /// Make so many executions first, and go on when each has been tried.
+    /// Create this many executions first, and continue only after each has been attempted.
     #[arg(long, value_name = "N")]
     canary: Option<u32>,
-    /// Pause when more of the new executions fail at first.
+    /// Pause if more than this percentage of the new executions fail their first attempt.
     #[arg(long, value_name = "PERCENT")]
     max_failed: Option<u32>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     pub(super) reason: Option<String>,
-    /// Show its progress until it has ended or paused. Ctrl-C leaves it running.
+    /// Show progress until the operation finishes or pauses. Ctrl-C leaves it running.
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
-    /// Say how much matches, and show the first of it; change nothing.
+    /// Show how many objects match, with a sample, without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -181,15 +181,16 @@ pub(super) struct Care {
 Example:
   punctual schedule backfill billing --from 2026-03-01T00:00:00Z --to 2026-03-08T00:00:00Z --dry-run")]
 pub(super) struct Range {
-    /// Its name.
+    /// Schedule name.
     schedule: String,
-    /// The first nominal time at the earliest.
+    /// Start of the range of scheduled times (inclusive).
     #[arg(long, value_name = "TIME")]
     from: Instant,
-    /// All nominal times are before it.
+    /// End of the range of scheduled times (exclusive).
     #[arg(long, value_name = "TIME")]
     to: Instant,
-    /// Instead of the schedule's overlap policy: allow runs them side by side, any other one after the other.
+    /// Override the schedule's overlap policy. `allow` runs the executions concurrently; any other value runs them in
+    /// sequence.
     #[arg(long, value_name = "POLICY", value_parser = super::schedule::word::<Overlap>)]
     overlap: Option<Overlap>,
     #[command(flatten)]
@@ -292,7 +293,7 @@ async fn follow(
         return Ok(());
     };
     output.note(&format!(
-        "{id} has begun; Ctrl-C leaves it running, `punctual operation abort {id}` ends it"
+        "{id} has started; Ctrl-C leaves it running, and `punctual operation abort {id}` stops it"
     ));
     let mut progress = Progress::new(output);
     while answer.value.state == OperationState::Running {
@@ -315,14 +316,14 @@ fn begun(answer: &Answer<Operation>, output: &Output) {
         let count = count(o.matched, o.at_least);
         let Some(id) = &o.operation else {
             let such_as = if o.sample.is_empty() { "" } else { ", such as" };
-            output.line(&format!("{count} would be dealt with{such_as}"));
+            output.line(&format!("{count} would be affected{such_as}"));
             for one in &o.sample {
                 output.line(&format!("  {one}"));
             }
             return;
         };
-        output.line(&format!("{id} has begun with {count}"));
-        output.note(&format!("its progress: punctual operation get {id}"));
+        output.line(&format!("{id} has started; matched: {count}"));
+        output.note(&format!("to see its progress: punctual operation get {id}"));
     });
 }
 
@@ -374,7 +375,7 @@ fn show(o: &Operation, output: &Output) {
     let obstacle = |o: &Option<OperationObstacle>| o.as_ref().map(|o| o.detail.clone());
     let made = o.executions;
     let executions = format!(
-        "{} made, {} open, {} of {} failed at first",
+        "{} created, {} open, {} of {} failed their first attempt",
         made.made, made.open, made.failed, made.tried
     );
     output.record(&[
@@ -389,7 +390,7 @@ fn show(o: &Operation, output: &Output) {
         ("done", o.done.to_string()),
         ("refused", o.refused.to_string()),
         ("left", count(o.left, o.at_least)),
-        ("last refusal", obstacle(&o.refusal).unwrap_or_default()),
+        ("last error", obstacle(&o.refusal).unwrap_or_default()),
         ("waits for", obstacle(&o.waits_for).unwrap_or_default()),
         (
             "executions",

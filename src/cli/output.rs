@@ -24,10 +24,10 @@ use punctual_client::Answer;
 /// Form of the output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// For programs.
+    /// JSON.
     Json,
 }
 
@@ -37,9 +37,9 @@ pub(super) enum Color {
     /// On a terminal, unless `NO_COLOR` is set or `TERM` is `dumb`.
     #[default]
     Auto,
-    /// Also in pipes and files.
+    /// Also when writing to a pipe or file.
     Always,
-    /// Plain text everywhere.
+    /// No colours.
     Never,
 }
 
@@ -166,7 +166,10 @@ impl Output {
             self.write_line(&self.out, &self.paint(&aligned(row, &widths)));
         }
         if let Some(gone) = headings.get(widths.len()..).filter(|gone| !gone.is_empty()) {
-            self.note(&format!("no room for {}: add | less -S", gone.join(", ")));
+            self.note(&format!(
+                "too narrow for {}: add | less -S to see all columns",
+                gone.join(", ")
+            ));
         }
     }
 

@@ -15,10 +15,10 @@ const PAGE_MAX: u32 = 1_000;
 /// How much of a list is shown.
 #[derive(Clone, Debug, Args)]
 pub(super) struct PageArgs {
-    /// Most items shown.
+    /// Maximum number of items to show.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Show all of them.
+    /// Show all items.
     #[arg(long, conflicts_with = "limit")]
     all: bool,
     /// Continue an earlier list, from the next_cursor that `--output json` printed.
@@ -36,16 +36,17 @@ impl PageArgs {
 /// Filters that lists of schedules and of executions share.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ListArgs {
-    /// Only in this state, or in one of several separated by commas.
+    /// Filter by state. Separate several with commas. For executions, `running` means leased and `failed` means
+    /// dead_lettered.
     #[arg(long)]
     state: Option<String>,
-    /// Only of this queue.
+    /// Filter by queue.
     #[arg(long)]
     queue: Option<String>,
-    /// Only of this kind.
+    /// Filter by job kind.
     #[arg(long)]
     kind: Option<String>,
-    /// Only with this label.
+    /// Filter by label.
     #[arg(long, value_name = "NAME=VALUE")]
     label: Option<String>,
     #[command(flatten)]

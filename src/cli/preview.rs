@@ -16,16 +16,16 @@ use punctual_client::Client;
 pub(super) struct Preview {
     #[command(flatten)]
     rule: RuleArgs,
-    /// The request as JSON, {"rule": {…}}; `-` is standard input. Flags override it.
+    /// Read the request, {"rule": {…}}, from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<std::path::PathBuf>,
-    /// Occurrences later than this instant (default: now).
+    /// Show the runs after this timestamp (default: now).
     #[arg(long, value_name = "TIME")]
     after: Option<String>,
-    /// How many.
+    /// Number of runs to show.
     #[arg(long, value_name = "N", default_value_t = 10)]
     count: u32,
-    /// Show instead where a job fires at other times than in a program that schedules with this library.
+    /// Only list the times at which a program using this cron library would fire differently.
     #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["file", "start_at", "end_at", "jitter", "calendars", "roll"])]
     compare: Option<Library>,
 }
@@ -33,7 +33,7 @@ pub(super) struct Preview {
 pub(super) async fn run(args: Preview, client: &Client, output: &Output) -> Result<Code, Failure> {
     if let Some(Library::RustCron) = args.compare {
         let Some(rule) = args.rule.cron() else {
-            return Err(Failure::usage("--compare takes a rule of --cron"));
+            return Err(Failure::usage("--compare works only with --cron"));
         };
         return compare::rule(rule, args.after.as_deref(), args.count, output);
     }
@@ -54,7 +54,7 @@ pub(super) async fn run(args: Preview, client: &Client, output: &Output) -> Resu
             .collect();
         output.table(&["NOMINAL", "LOCAL", "NOTE"], &rows);
         if p.exhausted {
-            output.note("there are no more");
+            output.note("the rule has no further runs");
         }
         for warning in &p.warnings {
             output.note(&format!("warning: {}", warning.detail));

@@ -30,35 +30,35 @@ pub(super) enum Verb {
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
     },
-    /// Show one.
+    /// Show a queue's settings.
     Get {
-        /// Its name.
+        /// Queue name.
         queue: String,
     },
-    /// Show all.
+    /// List queues.
     List(PageArgs),
-    /// Grant nothing from it until resumed.
+    /// Stop starting executions from a queue.
     Pause {
-        /// Its name.
+        /// Queue name.
         queue: String,
         #[command(flatten)]
         pause: PauseArgs,
     },
-    /// Grant from it again.
+    /// Resume a paused queue.
     Resume {
-        /// Its name.
+        /// Queue name.
         queue: String,
         #[command(flatten)]
         resume: ResumeArgs,
     },
-    /// What its ready work waits for.
+    /// Explain why a queue's ready executions have not started.
     Explain {
-        /// Its name.
+        /// Queue name.
         queue: String,
     },
-    /// Depth, oldest due execution, shares of tenants.
+    /// Show a queue's depth, its oldest due execution and each tenant's share.
     Stats {
-        /// Its name.
+        /// Queue name.
         queue: String,
     },
 }
@@ -66,38 +66,38 @@ pub(super) enum Verb {
 /// Arguments of `queue put` and `queue set`.
 #[derive(Debug, Args)]
 pub(super) struct Put {
-    /// Its name.
+    /// Queue name.
     queue: String,
-    /// The queue as JSON; `-` is standard input. Flags override it.
+    /// Read the settings from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Most executions waiting or ready.
+    /// Maximum number of waiting or ready executions. Further submissions are rejected.
     #[arg(long, value_name = "N")]
     max_pending: Option<u64>,
-    /// Most live leases.
+    /// Maximum number of executions running at once.
     #[arg(long, value_name = "N")]
     max_leased: Option<u64>,
-    /// Most live leases of each concurrency key that has no limit of its own.
+    /// Maximum number of running executions for each concurrency key that has no limit of its own.
     #[arg(long, value_name = "N")]
     max_leased_per_key: Option<u32>,
     #[command(flatten)]
     rate: RateArgs,
-    /// Count this much waiting as one priority more.
+    /// Raise an execution's priority by one each time it has waited this long.
     #[arg(long, value_name = "DURATION")]
     ageing: Option<String>,
-    /// Only these tenants may use it.
+    /// Allow only these tenants to use the queue.
     #[arg(long, value_name = "TENANT,…", value_delimiter = ',')]
     allowed_tenants: Option<Vec<String>>,
-    /// fair_first or priority_first.
+    /// fair_first shares workers between tenants before looking at priority; priority_first does the opposite.
     #[arg(long)]
     order: Option<String>,
-    /// Weight of a tenant here, TENANT=N; may be given several times.
+    /// Override a tenant's weight in this queue. Repeatable.
     #[arg(long = "weight", value_name = "TENANT=N", value_parser = pair)]
     weights: Vec<(String, String)>,
-    /// Only if it still has this revision.
+    /// Fail unless the current revision is this one.
     #[arg(long, value_name = "REVISION")]
     if_revision: Option<String>,
-    /// Show what would happen; change nothing.
+    /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -200,7 +200,7 @@ async fn list(page: &PageArgs, client: &Client, output: &Output) -> Result<(), F
 
 fn show(queue: &Queue, output: &Output) {
     let status = queue.status.clone().unwrap_or_default();
-    let bound = |n: Option<u64>| n.map_or_else(|| "no bound".into(), |n| n.to_string());
+    let bound = |n: Option<u64>| n.map_or_else(|| "no limit".into(), |n| n.to_string());
     let rate = queue
         .rate
         .as_ref()

@@ -14,7 +14,7 @@ use punctual_wire::{ExecutionState, Replay, RetryNow};
 #[derive(Debug, Args)]
 #[command(mut_group("Filter", |group| group.required(false)))]
 pub(super) struct Retry {
-    /// Their ids. Without any, filters choose dead letters, and an operation runs them again.
+    /// Execution ids. Without ids, the filters select dead letters and a bulk operation replays them.
     #[arg(value_name = "EXECUTION", required_unless_present = "Filter",
           conflicts_with_all = ["Filter", "rate", "ramp", "canary", "max_failed", "dry_run", "wait"])]
     executions: Vec<String>,
@@ -37,7 +37,7 @@ pub(super) async fn run(
             .any(|state| state != ExecutionState::DeadLettered)
         {
             return Err(Failure::usage(
-                "--state: filters choose what is dead_lettered; name other executions by their ids",
+                "--state: filters can select only dead_lettered (failed) executions; to retry others, give their ids",
             ));
         }
         return operation::replay(retry.filter, retry.care, client, output).await;

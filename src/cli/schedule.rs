@@ -27,65 +27,65 @@ use punctual_wire::{
 /// Verbs of `schedule`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Create a schedule, or replace it: what is not named gets its default.
+    /// Create a schedule, or replace all of its settings. Omitted settings return to their defaults.
     Put(Box<Put>),
-    /// Change what is named; everything else stays.
+    /// Change some settings of a schedule and keep the others.
     Set(Box<Set>),
-    /// Show one.
+    /// Show a schedule.
     Get {
-        /// Its name.
+        /// Schedule name.
         schedule: String,
     },
-    /// Show many, in order of their names; states are active, paused and completed.
+    /// List schedules by name. States are active, paused and completed.
     List(ListArgs),
-    /// Delete one; its executions stay.
+    /// Delete a schedule. Its executions are kept.
     Delete {
-        /// Its name.
+        /// Schedule name.
         schedule: String,
-        /// Only if it still has this revision.
+        /// Fail unless the current revision is this one.
         #[arg(long, value_name = "REVISION")]
         if_revision: Option<String>,
     },
-    /// Stop firing until resumed.
+    /// Stop a schedule from firing.
     Pause {
-        /// Its name.
+        /// Schedule name.
         schedule: String,
-        /// Why.
+        /// Reason, recorded in the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
         /// Resume automatically after a duration (2h), at a time of day (18:00) or at a timestamp.
         #[arg(long, value_name = "TIME", value_parser = future)]
         until: Option<punctual_wire::Instant>,
     },
-    /// Fire again.
+    /// Resume a paused schedule.
     Resume(Resume),
-    /// Fire now, by hand.
+    /// Run a schedule now.
     Trigger(Trigger),
-    /// Run the nominal times of a past range, whether they ran or not.
+    /// Run a schedule for each of its times in a past range, whether or not they already ran.
     Backfill(operation::Range),
-    /// Why it fires or does not, and what its open executions wait for.
+    /// Explain why a schedule fires or not, and why its open executions have not started.
     Explain {
-        /// Its name.
+        /// Schedule name.
         schedule: String,
     },
-    /// The next occurrences.
+    /// Show a schedule's next runs.
     Next {
-        /// Its name.
+        /// Schedule name.
         schedule: String,
-        /// How many.
+        /// Number of runs to show.
         #[arg(long, default_value_t = 10, value_name = "N")]
         count: u32,
     },
-    /// What became of each nominal time, latest first.
+    /// List the outcome of each scheduled time, newest first.
     Occurrences {
-        /// Its name.
+        /// Schedule name.
         schedule: String,
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Its definitions, newest first: the present one and those before it.
+    /// List the current and earlier versions of a schedule, newest first.
     Generations {
-        /// Its name.
+        /// Schedule name.
         schedule: String,
         #[command(flatten)]
         page: PageArgs,
@@ -95,18 +95,18 @@ pub(super) enum Verb {
 /// What `schedule resume` is given.
 #[derive(Debug, Args)]
 pub(super) struct Resume {
-    /// Its name.
+    /// Schedule name.
     schedule: String,
-    /// What is caught up of the pause: none, latest or all.
+    /// Which runs missed during the pause to start: none, latest or all.
     #[arg(long, value_name = "WHAT", value_parser = word::<CatchUp>)]
     catch_up: Option<CatchUp>,
-    /// Most executions created for the pause.
+    /// Maximum number of missed runs to start.
     #[arg(long, value_name = "N")]
     catch_up_max: Option<u32>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Show how many would be caught up; change nothing.
+    /// Show how many missed runs would start, without resuming.
     #[arg(long)]
     dry_run: bool,
 }
@@ -114,18 +114,18 @@ pub(super) struct Resume {
 /// What `schedule trigger` is given.
 #[derive(Debug, Args)]
 pub(super) struct Trigger {
-    /// Its name.
+    /// Schedule name.
     schedule: String,
     #[command(flatten)]
     payload: PayloadArgs,
-    /// Instead of the schedule's overlap policy, such as allow.
+    /// Override the schedule's overlap policy, for example with `allow`.
     #[arg(long, value_name = "POLICY", value_parser = word::<Overlap>)]
     overlap: Option<Overlap>,
     /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
           default_missing_value = WAIT, value_parser = span)]
     wait: Option<Duration>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -185,7 +185,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                     .collect();
                 output.table(&["NOMINAL", "DUE", "LOCAL"], &rows);
                 if next.exhausted {
-                    output.note("there are no more");
+                    output.note("the rule has no further runs");
                 }
                 for warning in &next.warnings {
                     output.note(&format!("warning: {}", warning.detail));
@@ -259,8 +259,8 @@ fn show(schedule: &Schedule, output: &Output) {
         ("overlap", settings(schedule.overlap.as_ref())),
         ("retry", settings(schedule.retry.as_ref())),
         ("timeouts", settings(schedule.timeouts.as_ref())),
-        ("http call", settings(schedule.http.as_ref())),
-        ("notices", settings(schedule.notify.as_ref())),
+        ("http job", settings(schedule.http.as_ref())),
+        ("notifications", settings(schedule.notify.as_ref())),
         (
             "payload",
             schedule.payload.as_ref().map(brief).unwrap_or_default(),
@@ -372,7 +372,7 @@ async fn occurrences(
     paging::list(page, output, &headings, fetch, |o: &OccurrenceRecord| {
         let outcome = match o.kind {
             OccurrenceKind::Execution => {
-                let by_hand = o.triggered_at.map_or("", |_| " (by hand)");
+                let by_hand = o.triggered_at.map_or("", |_| " (triggered manually)");
                 format!("{}{by_hand}", o.state.map_or("", ExecutionState::as_str))
             }
             OccurrenceKind::Skipped => format!("skipped: {}", o.reason.as_deref().unwrap_or("?")),

@@ -20,10 +20,10 @@ use punctual_raft::net::PeerSecrets;
 pub(super) struct Serve {
     #[command(flatten)]
     settings: Settings,
-    /// For tests of upgrades only: play this release (before) or the next one (after).
+    /// For upgrade tests only: behave as this release (before) or the next one (after).
     #[arg(long, value_enum, hide = true)]
     rehearse_upgrade: Option<Rehearsed>,
-    /// Print every configuration key with its meaning and default, and end.
+    /// Print every configuration key with its description and default, then exit.
     #[arg(long)]
     print_reference: bool,
 }
@@ -31,34 +31,34 @@ pub(super) struct Serve {
 /// What a node goes by: a file, and flags over it.
 #[derive(Debug, Args)]
 pub(super) struct Settings {
-    /// Configuration file (TOML); config/reference.toml lists every key.
+    /// TOML configuration file. `punctual serve --print-reference` lists every key.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Development: one node on loopback, without authentication.
+    /// Development mode: a single node on loopback, without authentication.
     #[arg(long)]
     dev: bool,
-    /// Where the API listens.
+    /// Address for the API and the console.
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: Option<SocketAddr>,
-    /// Directory of everything the node stores.
+    /// Directory in which the node stores its data.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Where time comes from; manual (only with --dev): POST /v1/dev/clock:advance moves it.
+    /// Time source. `manual` needs --dev and is moved with POST /v1/dev/clock:advance.
     #[arg(long, value_enum)]
     clock: Option<Clock>,
-    /// Wait to be added to a running cluster instead of founding one.
+    /// Wait to be added to an existing cluster instead of creating one.
     #[arg(long)]
     join: bool,
-    /// Start a node that is alone although its log lost acknowledged entries.
+    /// Start a single-node cluster even though its log has lost acknowledged entries.
     #[arg(long)]
     accept_data_loss: bool,
-    /// Let everybody who reaches this node's API without a token do everything.
+    /// Give full access to requests that have no token.
     #[arg(long)]
     insecure_no_auth: bool,
-    /// What is logged: error, warn, info, debug, trace, or per module.
+    /// Log level: error, warn, info, debug or trace. Can also be set per module.
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// Form of a log line.
+    /// Log format.
     #[arg(long, value_enum)]
     log_format: Option<Log>,
 }
@@ -66,9 +66,9 @@ pub(super) struct Settings {
 /// `config::ClockMode` for clap.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Clock {
-    /// The machine's clock.
+    /// The system clock.
     System,
-    /// It stands still until moved.
+    /// A clock that moves only when it is advanced.
     Manual,
 }
 
@@ -82,9 +82,9 @@ enum Rehearsed {
 /// `config::LogFormat` for clap.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Log {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -92,8 +92,7 @@ impl Settings {
     /// Reads and checks all that a node goes by before it opens its data.
     pub(super) fn load(&self) -> Result<Loaded, Failure> {
         if self.config.is_none() && !self.dev {
-            let what =
-                "name a configuration with --config FILE, or add --dev for a node in development";
+            let what = "specify a configuration file with --config FILE, or use --dev for a development node";
             return Err(Failure::usage(what));
         }
         let loaded = Loaded::read(self.config.as_deref(), &self.overrides()?)?;
@@ -152,7 +151,7 @@ pub(super) fn run(args: &Serve, output: &Output) -> Result<Code, Failure> {
     }
     let tell = output.for_worker();
     let tell = move |token: &str| {
-        tell.note("this cluster's first admin token, told this once; keep it, and send it as PUNCTUAL_TOKEN:");
+        tell.note("this is the cluster's first admin token. It is shown only once; save it and set it as PUNCTUAL_TOKEN:");
         tell.line(token);
     };
     node::run(config, Box::new(tell)).map_err(|e| Failure::other(e.to_string()))?;
@@ -162,7 +161,7 @@ pub(super) fn run(args: &Serve, output: &Output) -> Result<Code, Failure> {
 fn announce(config: &ServeConfig, output: &Output) {
     let url = config.listen_url();
     output.note(&format!(
-        "node {} serves {url}; open it for the console; API page {url}/docs; data in {}",
+        "node {} serves the API and console at {url}; API docs at {url}/docs; data in {}",
         config.node_id,
         config.data_dir.display()
     ));
@@ -170,14 +169,16 @@ fn announce(config: &ServeConfig, output: &Output) {
         output.note("development: one node, loopback only, no authentication");
     }
     if config.dev && config.http_calls.enabled {
-        output.note("it makes HTTP calls itself: punctual schedule put ping --every 1m --get URL");
+        output.note(
+            "this node runs HTTP jobs itself; try: punctual schedule put ping --every 1m --get URL",
+        );
     }
     for warning in warnings(config) {
         output.note(&format!("warning: {warning}"));
     }
     if config.clock == ClockMode::Manual {
         output.note(&format!(
-            "the clock stands still: POST {url}/v1/dev/clock:advance {{\"by\": \"1h\"}}"
+            "the clock is manual; advance it with: POST {url}/v1/dev/clock:advance {{\"by\": \"1h\"}}"
         ));
     }
 }
@@ -187,17 +188,19 @@ pub(super) fn warnings(config: &ServeConfig) -> Vec<&'static str> {
     let mut found = Vec::new();
     let is_plain = config.tls.certificate_file.is_none();
     if config.insecure_no_auth && !config.dev {
-        found.push("insecure_no_auth: whoever reaches this address may do everything");
+        found.push("insecure_no_auth: anyone who can reach this address has full access");
     } else if is_plain && !config.listen.ip().is_loopback() {
         found.push(
-            "tokens and answers travel unencrypted: let only a proxy that speaks TLS reach this address, or set [tls]",
+            "tokens and responses are sent unencrypted; configure [tls], or make this address reachable only through a TLS proxy",
         );
     }
     if config.peer_port_unprotected
         && !config.peer_secrets.are_set()
         && config.peer_ca_file.is_none()
     {
-        found.push("peer_port_unprotected: whoever reaches the peer port can pass for a node");
+        found.push(
+            "peer_port_unprotected: anyone who can reach the peer port can impersonate a node",
+        );
     }
     found
 }
@@ -218,6 +221,6 @@ mod tests {
         assert_eq!(told(&format!("{open}{tls}")), "");
         assert_eq!(told("listen = \"127.0.0.1:7070\"\n"), "");
         let nobody = format!("insecure_no_auth = true\n{open}{tls}");
-        assert!(told(&nobody).contains("may do everything"));
+        assert!(told(&nobody).contains("has full access"));
     }
 }

@@ -11,7 +11,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
     let answer = client.overview().await?;
     output.answer(&answer, |overview| {
         if overview.concerns.is_empty() {
-            output.line("nothing needs you");
+            output.line("nothing needs attention");
         }
         for concern in &overview.concerns {
             output.line(&format!("{:6}  {}", concern.condition, concern.detail));

@@ -32,13 +32,13 @@ const TOO_FAR_APART: &str = "the two cannot be compared: the log between their s
 /// Verbs of `store`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Check that every schedule and execution has exactly one next event or owner, that counters equal a recount, and
-    /// that the log goes on where the state ends. The node must be stopped.
+    /// Check a stopped node's data: each schedule and execution has exactly one next event or owner, counters match a
+    /// recount, and the log continues where the state ends.
     Verify {
         /// The node's data directory.
         #[arg(long, value_name = "DIR", default_value = "./punctual-data")]
         data_dir: PathBuf,
-        /// Also compare every row with another node: the data directory of a stopped one, or the URL of a running one.
+        /// Also compare every row with another node, given as a stopped node's data directory or a running node's URL.
         #[arg(long, value_name = "DIR|URL")]
         peer: Option<PathBuf>,
     },
@@ -68,7 +68,7 @@ pub(super) fn run(verb: &Verb, connection: &Connection, output: &Output) -> Resu
 fn lock(data_dir: &Path, flag: &str) -> Result<DataDir, Failure> {
     if !data_dir.join("state").is_dir() {
         return Err(Failure::usage(format!(
-            "{}: holds no store of a node; give its data_dir to {flag}",
+            "{}: holds no store; pass a node's data_dir to {flag}",
             data_dir.display()
         )));
     }
@@ -194,8 +194,7 @@ pub(super) fn show(report: &Report, replay: &Replay, output: &Output) {
     }
     if replay.has_gap {
         output.line(&format!(
-            "log: it begins after entry {} of the state, and what lies between is in neither; the node needs a snapshot \
-             of another one",
+            "log: it begins after entry {} of the state, so some entries are missing from both; the node needs a snapshot from another node",
             report.applied_index
         ));
     }

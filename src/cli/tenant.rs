@@ -28,25 +28,25 @@ pub(super) enum Verb {
         #[arg(long, value_name = "FIELD")]
         unset: Vec<String>,
     },
-    /// Show one.
+    /// Show a tenant's settings.
     Get {
-        /// Its name.
+        /// Tenant name.
         name: String,
     },
-    /// Show all.
+    /// List tenants.
     List(PageArgs),
-    /// Close a tenant now, and remove all that it has after a hold.
+    /// Disable a tenant now, and delete all of its data after a grace period.
     Delete(Delete),
-    /// Fire and grant nothing of it until resumed.
+    /// Stop firing a tenant's schedules and starting its executions.
     Pause {
-        /// Its name.
+        /// Tenant name.
         name: String,
         #[command(flatten)]
         pause: PauseArgs,
     },
-    /// Fire and grant again.
+    /// Resume a paused tenant.
     Resume {
-        /// Its name.
+        /// Tenant name.
         name: String,
         #[command(flatten)]
         resume: ResumeArgs,
@@ -56,15 +56,15 @@ pub(super) enum Verb {
 /// What `tenant delete` is given.
 #[derive(Debug, Args)]
 pub(super) struct Delete {
-    /// Its name.
+    /// Tenant name.
     name: String,
-    /// How long nothing is removed, so that an abort loses nothing; a day by default.
+    /// Grace period during which aborting the deletion loses nothing (default: 1d).
     #[arg(long, value_name = "DURATION")]
     hold: Option<Span>,
-    /// Why.
+    /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Say what would be removed; change nothing.
+    /// Show what would be deleted without deleting it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -72,38 +72,38 @@ pub(super) struct Delete {
 /// Arguments of `tenant put` and `tenant set`.
 #[derive(Debug, Args)]
 pub(super) struct Put {
-    /// Its name.
+    /// Tenant name.
     name: String,
-    /// The tenant as JSON; `-` is standard input. Flags override it.
+    /// Read the settings from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Its share of the leases in a queue, against the weights of others.
+    /// The tenant's share of each queue's workers, relative to other tenants' weights.
     #[arg(long, value_name = "N")]
     weight: Option<u32>,
-    /// Most live leases.
+    /// Maximum number of executions running at once.
     #[arg(long, value_name = "N")]
     max_leased: Option<u64>,
     #[command(flatten)]
     rate: RateArgs,
-    /// Most schedules.
+    /// Maximum number of schedules.
     #[arg(long, value_name = "N")]
     schedules_max: Option<u64>,
-    /// Most open executions.
+    /// Maximum number of unfinished executions.
     #[arg(long, value_name = "N")]
     open_executions_max: Option<u64>,
-    /// How long executions that succeeded are kept, unless their queue says.
+    /// How long to keep succeeded executions, unless their queue overrides it.
     #[arg(long, value_name = "DURATION")]
     keep_succeeded: Option<String>,
-    /// The same for dead letters.
+    /// How long to keep dead letters, unless their queue overrides it.
     #[arg(long, value_name = "DURATION")]
     keep_dead_lettered: Option<String>,
-    /// The same for cancelled and expired ones.
+    /// How long to keep cancelled and expired executions, unless their queue overrides it.
     #[arg(long, value_name = "DURATION")]
     keep_other: Option<String>,
-    /// Only if it still has this revision.
+    /// Fail unless the current revision is this one.
     #[arg(long, value_name = "REVISION")]
     if_revision: Option<String>,
-    /// Show what would happen; change nothing.
+    /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -183,12 +183,16 @@ async fn delete(delete: &Delete, client: &Client, output: &Output) -> Result<(),
         );
         let from = super::occurrence::shown(it.hold_until);
         let Some(id) = &it.operation else {
-            return output.line(&format!("{name} would be removed from {from} on: {what}"));
+            return output.line(&format!(
+                "{name} would be deleted, starting at {from}: {what}"
+            ));
         };
         output.line(&format!(
-            "{name} is closed, and will be removed from {from} on: {what}"
+            "{name} is closed; deletion starts at {from}: {what}"
         ));
-        output.note(&format!("to keep it: punctual operation abort {id}"));
+        output.note(&format!(
+            "to cancel the deletion: punctual operation abort {id}"
+        ));
     });
     Ok(())
 }
@@ -209,7 +213,7 @@ fn row(tenant: &Tenant) -> Vec<String> {
 }
 
 fn show(tenant: &Tenant, output: &Output) {
-    let bound = |n: Option<u64>| n.map_or_else(|| "no bound".into(), |n| n.to_string());
+    let bound = |n: Option<u64>| n.map_or_else(|| "no limit".into(), |n| n.to_string());
     let weight = tenant.weight.map(|n| n.to_string()).unwrap_or_default();
     let kept = tenant.retention.clone().unwrap_or_default();
     let span = |span: Option<Span>| span.map(|span| span.to_string()).unwrap_or_default();

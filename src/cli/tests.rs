@@ -15,6 +15,7 @@ mod explain;
 mod holds;
 mod http_call;
 mod import;
+mod reference;
 
 /// A server that answers each request with the next of `answers` and keeps what it was sent.
 struct Server {

@@ -18,12 +18,12 @@ const HEADINGS: [&str; 6] = ["OF", "NAME", "MAX LEASED", "RATE", "UNTIL", "RAMP 
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Set one; other limits hold beside it, and stay when it ends.
+    /// Create or replace a throttle. Other limits still apply, and remain after the throttle ends.
     #[command(group = ArgGroup::new("limit").args(["max_leased", "rate"]).required(true).multiple(true))]
     Put {
         #[command(flatten)]
         which: Which,
-        /// Most live leases.
+        /// Maximum number of executions running at once.
         #[arg(long, value_name = "N")]
         max_leased: Option<u64>,
         #[command(flatten)]
@@ -31,15 +31,15 @@ pub(super) enum Verb {
         /// End automatically after a duration (2h), at a time of day (18:00) or at a timestamp.
         #[arg(long, value_name = "TIME", value_parser = future)]
         until: Option<Instant>,
-        /// Show what would happen; change nothing.
+        /// Show what would change without changing it.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Show one.
+    /// Show a throttle.
     Get(Which),
-    /// End one now, and the ramp after a pause too.
+    /// Remove a throttle, and end any ramp-up after a pause.
     Lift(Which),
-    /// Show all that have not ended.
+    /// List active throttles.
     List(PageArgs),
 }
 
@@ -54,10 +54,10 @@ enum Scope {
 
 #[derive(Debug, Args)]
 pub(super) struct Which {
-    /// What it holds.
+    /// Type of object to throttle.
     #[arg(value_enum)]
     scope: Scope,
-    /// The tenant, queue, kind or concurrency key.
+    /// Name of the tenant, queue, kind or concurrency key.
     name: Option<String>,
 }
 
@@ -80,7 +80,7 @@ impl Which {
             (Scope::Kind, Some(name)) => Ok(ThrottleOf::Kind(name)),
             (Scope::Key, Some(name)) => Ok(ThrottleOf::Key(name)),
             _ => Err(Failure::usage(
-                "a tenant, queue, kind or key needs its name; the cluster takes none",
+                "give a name after tenant, queue, kind or key, and no name after cluster",
             )),
         }
     }
@@ -131,7 +131,7 @@ fn row(throttle: &Throttle) -> Vec<String> {
         status.name,
         throttle
             .max_leased
-            .map_or_else(|| "no bound".into(), |n| n.to_string()),
+            .map_or_else(|| "no limit".into(), |n| n.to_string()),
         shown_rate(throttle.rate.as_ref()),
         shown(throttle.until),
         shown(status.ramp_ends_at),

@@ -16,26 +16,26 @@ use punctual_wire::{CreateToken, NewToken, Role, RotateToken, Span, Token};
 /// Verbs of `token`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Create one and print its secret, which nobody can read again.
+    /// Create a token and print its secret. The secret is shown only once.
     #[command(after_help = "\
 Example: a token for the programs of one team, kept in a file that only they read:
   punctual token create billing --role producer --role worker --for-tenant 'billing*' > billing.token")]
     Create(Create),
-    /// Show all, without their secrets.
+    /// List tokens, without their secrets.
     List(PageArgs),
-    /// Show the one that this command sends.
+    /// Show the token that this command uses.
     Show,
-    /// Give one another secret and print that.
+    /// Give a token a new secret and print it.
     Rotate {
-        /// Its name.
+        /// Token name.
         token: String,
-        /// How long the former secret still holds.
+        /// How long the old secret stays valid.
         #[arg(long, default_value = "1h", value_parser = span, value_name = "DURATION")]
         keep_old: Duration,
     },
-    /// End one, and those that it minted, at once.
+    /// Revoke a token and all tokens derived from it, immediately.
     Revoke {
-        /// Its name.
+        /// Token name.
         token: String,
     },
 }
@@ -43,26 +43,26 @@ Example: a token for the programs of one team, kept in a file that only they rea
 /// What `token create` is given.
 #[derive(Debug, Args)]
 pub(super) struct Create {
-    /// Its name, for people and the audit log; may be left out with --mint.
+    /// Token name, shown in the audit log. Optional with --mint.
     #[arg(required_unless_present = "mint")]
     token: Option<String>,
-    /// viewer, producer, worker, operator or admin; may be given several times.
+    /// Role: viewer, producer, worker, operator or admin. Repeatable.
     #[arg(long = "role", value_name = "ROLE", value_parser = role, required_unless_present = "mint")]
     roles: Vec<Role>,
-    /// A tenant that it reaches, or a prefix with * at the end; may be given several times (default: all).
+    /// Limit the token to this tenant, or to a prefix ending in * (default: all tenants). Repeatable.
     #[arg(long = "for-tenant", value_name = "NAME")]
     tenants: Vec<String>,
-    /// A queue that it reaches, or a prefix with * at the end; may be given several times (default: all).
+    /// Limit the token to this queue, or to a prefix ending in * (default: all queues). Repeatable.
     #[arg(long = "for-queue", value_name = "NAME")]
     queues: Vec<String>,
-    /// Show payloads, results, progress and errors to its holder.
+    /// Allow reading payloads, results, progress and errors.
     #[arg(long)]
     payloads: bool,
-    /// End it after this long (default: it holds until it is revoked).
+    /// Expire after this duration (default: valid until revoked).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     expires_in: Option<Duration>,
-    /// Make it from the token that this command sends: it has no more rights, and ends with that one, after 12 hours at the latest
-    /// unless told otherwise.
+    /// Derive the token from the one that this command uses. It has at most the same permissions, ends when that token
+    /// ends, and expires after 12 hours by default.
     #[arg(long)]
     mint: bool,
 }
@@ -121,7 +121,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
 fn tell(answer: &Answer<NewToken>, output: &Output) {
     output.answer(answer, |new| {
         output.note(&format!(
-            "{}: keep this; nobody can read it again",
+            "{}: save this secret; it is shown only once",
             new.token.token
         ));
         output.line(&new.secret);

@@ -22,24 +22,24 @@ const NO_ZONES: [&str; 4] = ["posix", "right", "posixrules", "localtime"];
 /// Verbs of `tzdata`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Show which release is active.
+    /// Show the active time zone data release.
     Get,
-    /// Show which schedules a release would move; with --apply, activate it.
+    /// Show which schedules a new release would move. With --apply, activate it.
     Put(Put),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Put {
-    /// A folder of TZif files on this machine.
+    /// Local directory of TZif files.
     #[arg(default_value = "/usr/share/zoneinfo")]
     folder: PathBuf,
-    /// Take the release in this binary instead.
+    /// Use the release bundled in this binary instead of a directory.
     #[arg(long, conflicts_with_all = ["folder", "release"])]
     bundled: bool,
-    /// Its name (default: what the folder says).
+    /// Release name (default: read from the directory).
     #[arg(long, value_name = "NAME")]
     release: Option<String>,
-    /// Activate it on all nodes.
+    /// Activate the release on all nodes.
     #[arg(long)]
     apply: bool,
 }

@@ -23,20 +23,20 @@ pub(super) struct Words {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Run a command for every execution of a queue. The word "run" may be left out.
+    /// Run a command for every execution in a queue. The word "run" is optional.
     Run(Box<worker::Run>),
-    /// Play the hard cases of the lease protocol against a worker program of yours.
+    /// Run lease protocol conformance tests against your own worker program.
     Test(conformance::Test),
-    /// Show the workers that the leader has seen, and what they hold.
+    /// List the workers that the leader has seen, and their leases.
     List(PageArgs),
-    /// Tell one to claim no more and to end when it has finished.
+    /// Ask a worker to finish its current jobs and exit.
     Drain {
-        /// Its id.
+        /// Worker id.
         worker: String,
     },
-    /// Sign one off: its leases are given back, no attempt is spent. For workers that are gone.
+    /// Remove a worker that is gone. Its executions are requeued without using up an attempt.
     Remove {
-        /// Its id.
+        /// Worker id.
         worker: String,
     },
 }
@@ -74,16 +74,14 @@ pub(super) async fn run(
         Verb::Drain { worker } => {
             let answer = client.drain_worker(&worker).await?;
             output.answer(&answer, |_| {
-                output.line(&format!("{worker} will claim no more"))
+                output.line(&format!("{worker} is draining and will take no new jobs"))
             });
         }
         Verb::Remove { worker } => {
             let answer = client.remove_worker(&worker).await?;
             output.answer(&answer, |off| {
                 let released = off.as_ref().map_or(0, |o| o.released);
-                output.line(&format!(
-                    "signed {worker} off; {released} leases given back"
-                ));
+                output.line(&format!("removed {worker}; {released} leases released"));
             });
         }
     }

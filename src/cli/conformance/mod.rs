@@ -28,7 +28,7 @@ Your program is started once for each case, with PUNCTUAL_SERVER in its environm
 queue with one slot. For each job it works for as many milliseconds as work_ms of the payload says, less if the job is to
 stop, and fails if fail is true.")]
 pub(super) struct Test {
-    /// Play only this case, and show what the worker writes; may be given several times.
+    /// Run only this test case and show the worker's output. Repeatable.
     #[arg(long = "case", value_name = "NAME", value_parser = PossibleValuesParser::new(CASES.iter().map(|c| c.name)))]
     cases: Vec<String>,
     /// The worker program and its arguments.

@@ -24,10 +24,10 @@ const OWNER: &str = "conformance";
 Your program is started with PUNCTUAL_SERVER in its environment, and serves one provider of any name. One job,
 punctual-test-…, is created, enabled and deleted there: give it harmless work.")]
 pub(in crate::cli) struct Test {
-    /// A definition that the provider takes.
+    /// A job definition that the provider accepts, as JSON.
     #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 1 1 *"}"#)]
     spec: Value,
-    /// Members that the second version has instead.
+    /// Fields to change for the job's second version, as JSON.
     #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 2 1 *"}"#)]
     edit: Value,
     /// The worker program and its arguments.

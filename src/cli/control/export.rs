@@ -24,15 +24,15 @@ use punctual_wire::{Json, Manifest, ResourceKind, system};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Export {
-    /// Where the files go; none is overwritten.
+    /// Output directory. Existing files are never overwritten.
     dir: PathBuf,
-    /// The manifests of this collection, instead of the objects that are not managed.
+    /// Export this collection's manifests instead of the unmanaged objects.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
-    /// The unmanaged jobs of these providers instead, as schedules of --tenant.
+    /// Export the unmanaged jobs of these providers instead, as schedules of --tenant.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with_all = ["collection", "prefix"])]
     provider: Vec<String>,
-    /// Only resources whose kind and name begin so, such as Schedule/billing/.
+    /// Only resources whose kind and name start with this prefix, such as Schedule/billing/.
     #[arg(
         long,
         value_name = "TEXT",
@@ -44,7 +44,7 @@ pub(in crate::cli) struct Export {
 
 fn blind() -> Failure {
     Failure::other(
-        "the token does not see payloads, so the manifests would lack them; use one that does",
+        "this token cannot read payloads, so the manifests would be incomplete; use a token created with --payloads",
     )
 }
 
@@ -140,7 +140,10 @@ impl Export {
                 fields.retain(|field, _| !SET_BY_SERVER.contains(&field.as_str()));
             }
             let spec = checker.canonical(&name, &object).map_err(|error| {
-                Failure::other(format!("{name} cannot be a manifest: {}", error.detail))
+                Failure::other(format!(
+                    "{name} cannot be exported as a manifest: {}",
+                    error.detail
+                ))
             })?;
             // These come into being by themselves.
             if spec != "{}" || (name.kind != ResourceKind::Queue && name.name != "default") {

@@ -18,7 +18,7 @@ use punctual_wire::{
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Which {
-    /// Kind and name, such as Schedule/billing/close-day.
+    /// Resource kind and name, such as Schedule/billing/close-day.
     resource: String,
 }
 
@@ -26,17 +26,17 @@ pub(in crate::cli) struct Which {
 pub(in crate::cli) struct Steering {
     #[command(flatten)]
     which: Which,
-    /// Why, for the audit log.
+    /// Reason, recorded in the audit log.
     #[arg(long, short = 'm', value_name = "TEXT")]
     reason: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Selection {
-    /// Only of this collection.
+    /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
-    /// Only at this provider.
+    /// Filter by provider.
     #[arg(long, value_name = "NAME")]
     provider: Option<String>,
     #[command(flatten)]
@@ -45,20 +45,20 @@ pub(in crate::cli) struct Selection {
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Drift {
-    /// Show the resources that are not in sync.
+    /// List the resources that are not in sync.
     #[command(alias = "ls")]
     List {
         #[command(flatten)]
         selection: Selection,
-        /// Only in this state, such as drifted, missing or unknown.
+        /// Filter by sync state, such as drifted, missing or unknown.
         #[arg(long, value_name = "STATE")]
         sync: Option<String>,
     },
-    /// Show how one differs from its manifest.
+    /// Show how a resource differs from its manifest.
     Show(Which),
-    /// Bring a job back to its manifest, or try a failed operation again.
+    /// Restore a job to match its manifest, or retry a failed operation.
     Fix(Steering),
-    /// Make what was observed the next version, by a plan.
+    /// Create a plan that makes the observed state the resource's next version.
     #[command(after_help = super::CODES)]
     Accept {
         #[command(flatten)]
@@ -70,48 +70,48 @@ pub(in crate::cli) enum Drift {
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Quarantine {
-    /// Show what is quarantined, and why.
+    /// List quarantined resources and the reasons.
     #[command(alias = "ls")]
     List(Selection),
-    /// End the quarantine of one, and bring its job back to its manifest.
+    /// Release a resource from quarantine and restore its job to match the manifest.
     Resolve(Steering),
 }
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Health {
-    /// Show whether all of them, or one, are as their manifests say.
+    /// Show whether resources match their manifests.
     #[command(name = "health")]
     Show {
-        /// Kind and name, such as Schedule/billing/close-day.
+        /// Resource kind and name, such as Schedule/billing/close-day.
         #[arg(conflicts_with_all = ["collection", "provider"])]
         resource: Option<String>,
         #[command(flatten)]
         selection: Selection,
     },
-    /// Show each call to the provider and its outcome, newest first.
+    /// List the requests sent to a resource's provider and their outcomes, newest first.
     Evidence {
         #[command(flatten)]
         which: Which,
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Observe its job now.
+    /// Check a resource's job at its provider now.
     Reconcile(Steering),
-    /// Send nothing to its provider; its job keeps running, and drift is still recorded.
+    /// Stop sending changes to a resource's provider. Its job keeps running, and drift is still recorded.
     Pause {
         #[command(flatten)]
         steering: Steering,
-        /// When the pause ends [default: in 24 hours].
+        /// When to resume [default: in 24 hours].
         #[arg(long, value_name = "TIME")]
         until: Option<Instant>,
     },
-    /// End the pause.
+    /// Resume sending changes to a resource's provider.
     Resume(Steering),
-    /// Approve an operation that newer policies hold back.
+    /// Approve an operation that a newer policy has blocked.
     Approve(Steering),
-    /// Take back the move that is under way.
+    /// Reverse a move that is in progress.
     Undo(Steering),
-    /// Give its operation up, and leave the provider as it is.
+    /// Abandon a resource's operation and leave the provider unchanged.
     Abandon(Steering),
 }
 
@@ -234,7 +234,7 @@ impl Which {
     async fn accept(&self, wait: &Wait, client: &Client, output: &Output) -> Result<Code, Failure> {
         let plan = applied(client.accept_drift(&self.resource).await?.value, client).await?;
         let code = wait.told(&plan, Form::Text, client, output).await?;
-        output.note("make the same change in its manifest, or the next apply undoes it");
+        output.note("make the same change in the manifest, or the next apply will undo it");
         Ok(code)
     }
 
@@ -281,7 +281,7 @@ fn operation_facts(it: &ResourceOperation) -> [(&'static str, String); 8] {
         ("next step at", time(it.next_at)),
         ("approved by", names.join(", ")),
         ("approvals missing", number(it.approvals_missing)),
-        ("cut at", time(it.cut_at)),
+        ("cutover at", time(it.cut_at)),
         ("runs missed", number(it.missed)),
         ("last error", it.last_error.clone().unwrap_or_default()),
     ]
@@ -297,7 +297,7 @@ fn record(it: &ResourceHealth, output: &Output) {
         ("desired", format!("version {} by {by} at {at}", it.version)),
     ];
     if let Some(seen) = &it.observed {
-        let fresh = if it.fresh { "fresh" } else { "not fresh" };
+        let fresh = if it.fresh { "fresh" } else { "stale" };
         let text = seen.updated_at.map(|at| {
             format!(
                 "at {at}, {fresh}; last verified: version {}",

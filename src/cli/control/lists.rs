@@ -31,7 +31,7 @@ pub(super) async fn all<T>(
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Listing {
-    /// Only of this collection.
+    /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
     #[command(flatten)]
@@ -40,13 +40,13 @@ pub(in crate::cli) struct Listing {
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Plans {
-    /// Show them, newest first.
+    /// List plans, newest first.
     List(Listing),
-    /// Show one with all its changes.
+    /// Show a plan and all of its changes.
     Get {
-        /// Its id or hash.
+        /// Plan id or hash.
         plan: String,
-        /// How it is printed.
+        /// Format of the plan.
         #[arg(long, value_enum, default_value_t)]
         format: Form,
     },
@@ -100,16 +100,16 @@ impl Plans {
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Resources {
-    /// Show them, by kind and name.
+    /// List managed resources by kind and name.
     List(Listing),
-    /// Show one with its manifest.
+    /// Show a resource and its manifest.
     Get {
-        /// Kind and name, such as Schedule/billing/close-day.
+        /// Resource kind and name, such as Schedule/billing/close-day.
         resource: String,
     },
-    /// Show the versions of one, newest first.
+    /// List the versions of a resource, newest first.
     History {
-        /// Kind and name, such as Schedule/billing/close-day.
+        /// Resource kind and name, such as Schedule/billing/close-day.
         resource: String,
         #[command(flatten)]
         page: PageArgs,
@@ -182,13 +182,13 @@ impl Resources {
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Policies {
-    /// Show them, with versions that take effect later.
+    /// List policies, including versions that take effect later.
     List(PageArgs),
-    /// Show what a policy would have said of the latest plans.
+    /// Show how a policy would have judged the most recent plans.
     Test {
-        /// A file with one manifest of kind Policy.
+        /// File with one manifest of kind Policy.
         file: PathBuf,
-        /// How many plans [default: 20].
+        /// Number of plans to test [default: 20].
         #[arg(long, value_name = "N")]
         last: Option<u32>,
     },
@@ -241,7 +241,7 @@ async fn test(
         .filter(|manifest| manifest.kind == Some(ResourceKind::Policy));
     let (Some(policy), None) = (policies.next(), policies.next()) else {
         return Err(Failure::usage(format!(
-            "{} must hold exactly one manifest of kind Policy",
+            "{} must contain exactly one manifest of kind Policy",
             file.display()
         )));
     };

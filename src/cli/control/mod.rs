@@ -37,33 +37,33 @@ const STALE: Code = Code::Unavailable;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Check manifests without a server, and show when their schedules fire.
+    /// Check manifests offline and show when their schedules fire.
     Validate {
-        /// A directory of YAML, JSON and TOML files, or one file.
+        /// Manifest file, or a directory of YAML, JSON and TOML manifests.
         #[arg(required_unless_present = "schema")]
         dir: Option<PathBuf>,
         /// Print the JSON Schema of manifests, for editors.
         #[arg(long, conflicts_with = "dir")]
         schema: bool,
     },
-    /// Show what manifests would change; stores nothing.
+    /// Show what applying manifests would change.
     #[command(after_help = CODES)]
     Diff(Planning),
-    /// Store what manifests would change as a plan, to be approved and applied by its hash.
+    /// Save the changes in manifests as a plan for approval.
     #[command(after_help = CODES)]
     Plan(Planning),
-    /// Apply manifests, or a stored plan.
+    /// Apply manifests or a saved plan.
     #[command(after_help = CODES)]
     Apply {
         #[command(flatten)]
         planning: Planning,
-        /// Apply this plan; with DIR, only if the manifests still give it.
+        /// Apply the plan with this hash. With DIR, fail unless the manifests still produce that plan.
         #[arg(long, value_name = "HASH")]
         plan: Option<String>,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Apply manifests, and take over the objects that exist already.
+    /// Apply manifests and take over objects that already exist.
     #[command(after_help = CODES)]
     Adopt {
         #[command(flatten)]
@@ -73,69 +73,70 @@ pub(super) enum Verb {
     },
     /// Approve a plan.
     Approve(Deciding),
-    /// End a plan.
+    /// Reject a plan.
     Reject(Deciding),
-    /// Undo a plan, or give a resource an earlier version; the replaced version is pinned.
+    /// Undo a plan, or restore an earlier version of a resource. The undone version cannot be applied again without
+    /// --unpin.
     #[command(after_help = CODES)]
     Rollback(Rollback),
-    /// Move a schedule to another provider: rewrite its manifest, and apply it.
+    /// Move a schedule to another provider. Rewrites its manifest and applies it.
     #[command(after_help = CODES)]
     Move(moving::Move),
-    /// Write manifests of what exists.
+    /// Write manifests for existing objects.
     Export(export::Export),
-    /// Stored plans.
+    /// List and show saved plans.
     #[command(subcommand)]
     Plans(lists::Plans),
-    /// What manifests manage: versions, health, evidence.
+    /// Inspect and control the resources that manifests manage.
     #[command(subcommand)]
     Resource(lists::Resources),
-    /// Resources that differ from their manifests.
+    /// Show and fix resources that differ from their manifests.
     #[command(subcommand)]
     Drift(health::Drift),
-    /// Resources for which nothing is sent until an operator decides.
+    /// List and release quarantined resources. No changes are sent for them until an operator decides.
     #[command(subcommand)]
     Quarantine(health::Quarantine),
-    /// Rules for plans: list them, test one.
+    /// List and test the policies that plans must satisfy.
     #[command(subcommand)]
     Policy(lists::Policies),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Planning {
-    /// A directory of YAML, JSON and TOML files, or one file.
+    /// Manifest file, or a directory of YAML, JSON and TOML manifests.
     #[arg(requires = "collection")]
     dir: Option<PathBuf>,
-    /// Name of this set of manifests.
+    /// Name of the collection that these manifests form.
     #[arg(long, short, value_name = "NAME", requires = "dir")]
     collection: Option<String>,
-    /// Delete the collection's resources that have no manifest.
+    /// Delete resources of the collection that no longer have a manifest.
     #[arg(long, requires = "dir")]
     prune: bool,
-    /// Prune even without manifests, or more than half of the collection.
+    /// Allow pruning when there are no manifests, or when more than half of the collection would be deleted.
     #[arg(long, requires = "prune")]
     allow_mass_prune: bool,
-    /// How long a deletion is held before it is final [default: 24h].
+    /// Grace period before a deletion becomes final [default: 24h].
     #[arg(long, value_name = "DURATION", requires = "prune")]
     hold: Option<Span>,
-    /// Take over objects that exist and are not managed.
+    /// Take over existing objects that are not managed yet.
     #[arg(long, requires = "dir")]
     adopt: bool,
-    /// Allow what was rolled back.
+    /// Allow a version that was rolled back to be applied again.
     #[arg(long, requires = "dir")]
     unpin: bool,
-    /// Where the manifests came from, such as a commit.
+    /// Origin of the manifests, such as a commit id.
     #[arg(long, value_name = "TEXT", requires = "dir")]
     source: Option<String>,
-    /// How the plan is printed.
+    /// Format of the plan.
     #[arg(long, value_enum, default_value_t)]
     format: Form,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Deciding {
-    /// The whole hash of the plan.
+    /// Full hash of the plan.
     hash: String,
-    /// Why, for the audit log.
+    /// Reason, recorded in the audit log.
     #[arg(long, short = 'm', value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -151,12 +152,12 @@ impl Deciding {
 
 #[derive(Debug, Args)]
 pub(super) struct Rollback {
-    /// A plan's id or hash, or a resource such as Schedule/billing/close-day.
+    /// Plan id or hash, or a resource such as Schedule/billing/close-day.
     target: String,
-    /// The version of the resource [default: the previous one].
+    /// Version of the resource to restore [default: the previous one].
     #[arg(long, value_name = "VERSION")]
     to: Option<u64>,
-    /// Only show what would change.
+    /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -219,7 +220,7 @@ impl Planning {
     async fn plan(&self, client: &Client, dry_run: bool) -> Result<Plan, Failure> {
         let (Some(dir), Some(collection)) = (&self.dir, self.collection.clone()) else {
             return Err(Failure::usage(
-                "name a directory of manifests, and its --collection",
+                "specify a directory of manifests and a --collection",
             ));
         };
         let mut read = Manifests::read(dir)?;
@@ -274,7 +275,7 @@ impl Planning {
             None => applied(self.plan(client, false).await?, client).await?,
             Some(hash) => {
                 if self.dir.is_some() && !self.gives(&hash, client).await? {
-                    let why = "the manifests no longer give this plan; plan again, and review the new one";
+                    let why = "the manifests no longer give this plan; run `punctual plan` again and review the new plan";
                     return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
                 }
                 carry_out(hash, client).await?

@@ -28,24 +28,24 @@ const HEADINGS: [&str; 7] = [
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum Providers {
-    /// Show them, and how they are doing.
+    /// List providers and their health.
     #[command(alias = "ls")]
     List(PageArgs),
-    /// Read all jobs of one now, and wait for the result.
+    /// Read all jobs of a provider now and wait for the result.
     Scan {
-        /// Its name.
+        /// Provider name.
         provider: String,
     },
-    /// Stop its steps and scans; its jobs keep running.
+    /// Stop changing and scanning a provider. Its jobs keep running.
     Pause {
-        /// Its name.
+        /// Provider name.
         provider: String,
         #[command(flatten)]
         pause: PauseArgs,
     },
-    /// End the pause.
+    /// Resume a paused provider.
     Resume {
-        /// Its name.
+        /// Provider name.
         provider: String,
         #[command(flatten)]
         resume: ResumeArgs,
@@ -82,7 +82,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
     let failed = |why: &str| Err(Failure::other(format!("{name} was not scanned: {why}")));
     if named(client, name).await?.paused {
         return failed(&format!(
-            "it is paused; `punctual provider resume {name}` ends that"
+            "it is paused; resume it with `punctual provider resume {name}`"
         ));
     }
     let scan = client.scan_provider(name, SCAN_WAIT).await?.value;
@@ -165,7 +165,7 @@ pub(super) async fn unmanaged(
             // Adopting it would start what does not run today.
             let twin = (job.duplicate == Some(true)).then_some("another job has the same name");
             if let Some(why) = job.problem.as_deref().or(twin) {
-                output.note(&format!("{provider}: {} is left out: {why}", job.name));
+                output.note(&format!("{provider}: {} was skipped: {why}", job.name));
                 continue;
             }
             manifests.push(Manifest {

@@ -14,7 +14,7 @@ const LINE_MAX: usize = 400;
 pub(in crate::cli) enum Form {
     #[default]
     Text,
-    /// Markdown of less than 60 kB, the summary first.
+    /// Markdown under 60 kB, with the summary first.
     Md,
 }
 
@@ -49,9 +49,16 @@ fn change(plan: &Plan, change: &PlanChange) -> Vec<String> {
     let (name, action) = (&change.resource, change.action.as_str());
     let head = match change.action {
         ChangeAction::Delete => {
-            return vec![format!("- {name} (delete after a hold of {})", plan.hold)];
+            return vec![format!(
+                "- {name} (delete after a grace period of {})",
+                plan.hold
+            )];
         }
-        ChangeAction::Release => return vec![format!("- {name} (release: it stays, unmanaged)")],
+        ChangeAction::Release => {
+            return vec![format!(
+                "- {name} (release: it is kept, but no longer managed)"
+            )];
+        }
         ChangeAction::Create | ChangeAction::Restore => format!("+ {name} ({action})"),
         ChangeAction::Update if change.fields.iter().any(|field| field.path == "provider") => {
             format!("~ {name} (move)")
@@ -73,7 +80,7 @@ pub(super) fn field(field: &PlanField, is_new: bool) -> String {
     });
     let path = &field.path;
     match (field.hidden, is_new) {
-        (true, _) => format!("    {path}: (hidden: the token does not see payloads)"),
+        (true, _) => format!("    {path}: (hidden: this token cannot read payloads)"),
         (_, true) => format!("    {path}: {after}"),
         _ => format!("    {path}: {before} -> {after}"),
     }
@@ -92,10 +99,9 @@ fn remarks(plan: &Plan) -> impl Iterator<Item = String> {
 }
 
 fn changes(plan: &Plan) -> impl Iterator<Item = String> {
-    let kept = plan
-        .kept
-        .iter()
-        .map(|name| format!("# {name} has no manifest and stays: protected, or no --prune"));
+    let kept = plan.kept.iter().map(|name| {
+        format!("# {name} has no manifest but is kept: it is protected, or --prune was not given")
+    });
     plan.changes
         .iter()
         .flat_map(|one| change(plan, one))
@@ -116,7 +122,7 @@ fn summary(plan: &Plan) -> String {
 
 fn more(plan: &Plan) -> String {
     format!(
-        "Not everything is shown; a stored plan is printed whole by `punctual plans get {}`.",
+        "Some changes are not shown. `punctual plans get {}` prints a saved plan in full.",
         plan.plan_id
     )
 }

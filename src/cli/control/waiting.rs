@@ -22,7 +22,7 @@ const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Wait {
-    /// How long to wait until providers have carried it out; 0s: not at all.
+    /// How long to wait for providers to apply the changes. 0s does not wait.
     #[arg(
         long,
         value_name = "DURATION",
@@ -80,7 +80,7 @@ fn sentence(row: &ResourceHealth) -> String {
     let mut text = format!("{} at {}", row.resource, row.provider);
     if let Some(it) = &row.operation {
         text += &format!(": {it}");
-        text.extend(it.cut_at.map(|at| format!("; cut at {at}")));
+        text.extend(it.cut_at.map(|at| format!("; cutover at {at}")));
         text.extend((it.missed > 0).then(|| format!("; {} runs missed", it.missed)));
         text.extend(it.next_at.map(|at| format!("; next step at {at}")));
         text.extend(it.last_error.iter().map(|why| format!("; {why}")));
@@ -127,7 +127,7 @@ impl Wait {
             Some((Stand::Failed, _)) => (Code::Failed, "; see `punctual drift list`"),
             Some((Stand::UnderWay, _)) => (
                 CHANGES,
-                "; the rest goes on while `punctual provider run` runs: see `punctual drift list`",
+                "; the remaining changes continue while `punctual provider run` is running; see `punctual drift list`",
             ),
             Some(_) => (code, ""),
         };

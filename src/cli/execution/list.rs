@@ -13,28 +13,28 @@ use punctual_wire::{Execution, Instant};
 /// Filters of `execution list`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct List {
-    /// Only of this schedule.
+    /// Filter by schedule.
     #[arg(long)]
     schedule: Option<String>,
-    /// Only dead letters of this group of `dead-letters`.
+    /// Only dead letters in this group, as shown by `execution dead-letters`.
     #[arg(long)]
     group: Option<String>,
-    /// Only those that this operation made.
+    /// Only executions that this operation created.
     #[arg(long, value_name = "OPERATION")]
     made_by: Option<String>,
-    /// Only what was due since: 12h (ago), 18:00, or an instant.
+    /// Only executions due since this time: 12h (ago), 18:00 or a timestamp.
     #[arg(long, value_name = "TIME", value_parser = past)]
     since: Option<Instant>,
-    /// Only what was due before: written as --since.
+    /// Only executions due before this time. Same format as --since.
     #[arg(long, value_name = "TIME", value_parser = past)]
     until: Option<Instant>,
-    /// Only what ended since: written as --since.
+    /// Only executions that finished since this time. Same format as --since.
     #[arg(long, value_name = "TIME", value_parser = past)]
     finished_from: Option<Instant>,
-    /// Only what ended before: written as --since.
+    /// Only executions that finished before this time. Same format as --since.
     #[arg(long, value_name = "TIME", value_parser = past)]
     finished_to: Option<Instant>,
-    /// Only ids that begin with this.
+    /// Only executions whose id starts with this prefix.
     #[arg(long, value_name = "TEXT")]
     prefix: Option<String>,
     #[command(flatten)]

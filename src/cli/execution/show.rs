@@ -7,7 +7,7 @@ use punctual_wire::{Attempt, Execution};
 pub(super) fn show(e: &Execution, output: &Output) {
     let cancel = e.cancel.as_ref().map(|c| {
         format!(
-            "asked by {} at {} {}",
+            "requested by {} at {} {}",
             c.by,
             c.at,
             c.reason.as_deref().unwrap_or_default()
@@ -43,7 +43,7 @@ pub(super) fn show(e: &Execution, output: &Output) {
 }
 
 fn show_attempt(a: &Attempt, output: &Output) {
-    let outcome = a.outcome.as_deref().unwrap_or("under way");
+    let outcome = a.outcome.as_deref().unwrap_or("running");
     let ended = shown(a.ended_at);
     output.line(&format!(
         "attempt {}  {outcome}  token {}  {} … {ended}  {}",

@@ -16,44 +16,45 @@ use crate::import::Format;
 /// What can be imported. Each shows what would happen, unless --apply is given.
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum What {
-    /// Crontabs: each job line becomes a schedule (crontab -l | punctual import crontab -).
+    /// Import crontabs. Each job line becomes a schedule (crontab -l | punctual import crontab -).
     Crontab(Crontab),
-    /// Timers: each becomes a schedule that starts its service (systemctl cat backup.timer | punctual import systemd -).
+    /// Import systemd timers. Each becomes a schedule that starts its service (systemctl cat backup.timer | punctual import
+    /// systemd -).
     Systemd {
         #[command(flatten)]
         files: Files,
         #[command(flatten)]
         machine: Machine,
     },
-    /// CronJobs in YAML or JSON: manifests, or what `kubectl get cronjobs -A -o yaml` prints.
+    /// Import Kubernetes CronJobs from manifests or from `kubectl get cronjobs -A -o yaml`.
     Kubernetes {
         #[command(flatten)]
         files: Files,
-        /// Zone of kube-controller-manager, for CronJobs without a timeZone.
+        /// Time zone of kube-controller-manager, used for CronJobs without a timeZone.
         #[arg(long, value_name = "ZONE", default_value = "UTC")]
         time_zone: String,
     },
-    /// Schedules of EventBridge Scheduler, as `aws scheduler get-schedule` prints them.
+    /// Import EventBridge Scheduler schedules from the output of `aws scheduler get-schedule`.
     Eventbridge(Files),
 }
 
 /// What every import is given.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Files {
-    /// Files or directories; `-` is standard input.
+    /// Files or directories. `-` is standard input.
     #[arg(required = true, value_name = "FILE")]
     pub(super) paths: Vec<PathBuf>,
-    /// Write the schedules; without it they are only shown.
+    /// Create the schedules. Without this flag, they are only shown.
     #[arg(long)]
     pub(super) apply: bool,
-    /// Where the jobs come from, such as web1:/etc/crontab. Name it when the file is another machine's or user's
-    /// (default: this machine and the file, or this user).
+    /// Source of the jobs, such as web1:/etc/crontab. Set it when the file belongs to another machine or user (default:
+    /// this machine and the file, or this user).
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(super) origin: Option<String>,
-    /// Delete the schedules of earlier imports that the origin no longer has.
+    /// Delete previously imported schedules that are no longer in the source.
     #[arg(long)]
     pub(super) prune: bool,
-    /// Queue of the schedules.
+    /// Queue for the imported schedules.
     #[arg(long, default_value = "default")]
     pub(super) queue: String,
 }
@@ -61,11 +62,11 @@ pub(in crate::cli) struct Files {
 /// What imports of a machine's commands are given.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Machine {
-    /// Zone of times that have none of their own (default: this machine's).
+    /// Time zone for jobs that do not specify one (default: this machine's).
     #[arg(long, value_name = "ZONE")]
     pub(super) time_zone: Option<String>,
-    /// Whose crontab it is, or whose timers of `systemctl --user` (default for a crontab on standard input without
-    /// --origin: yours).
+    /// Owner of the crontab or of the `systemctl --user` timers (default for a crontab on standard input without --origin:
+    /// you).
     #[arg(long, value_name = "USER", value_parser = NonEmptyStringValueParser::new())]
     pub(super) user: Option<String>,
     /// How long a run waits for a worker before it expires.
@@ -80,16 +81,16 @@ pub(in crate::cli) struct Crontab {
     files: Files,
     #[command(flatten)]
     pub(super) machine: Machine,
-    /// Whether a user stands before each command, as in /etc/crontab.
+    /// Whether each line has a user name before the command, as in /etc/crontab.
     #[arg(long, value_enum, default_value_t)]
     user_column: UserColumn,
-    /// The cron that runs the file now, where Debian's and cronie differ (default: by the lines).
+    /// The cron implementation that runs the file today. Without this flag, cronie is detected by its extra syntax.
     #[arg(long, value_enum)]
     flavour: Option<Flavour>,
-    /// Which time fields the lines have.
+    /// Time fields on each line.
     #[arg(long, value_enum, default_value_t)]
     dialect: Dialect,
-    /// Show instead where the jobs fire at other times than in a program that schedules with this library.
+    /// Only list the times at which a program using this cron library would fire differently.
     #[arg(long, value_enum, value_name = "LIBRARY", conflicts_with_all = ["apply", "prune"])]
     pub(super) compare: Option<Library>,
 }
@@ -118,19 +119,19 @@ impl What {
 /// `crontab::UserColumn` for clap.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum UserColumn {
-    /// Decide from the path and the lines.
+    /// Detect from the path and the content.
     #[default]
     Auto,
-    /// There is one.
+    /// Lines have a user column.
     Yes,
-    /// There is none.
+    /// Lines have no user column.
     No,
 }
 
 /// `crontab::Flavour` for clap.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Flavour {
-    /// Debian, Ubuntu and what comes from them.
+    /// Debian, Ubuntu and their derivatives.
     Debian,
     /// Fedora, Red Hat, SUSE, Arch and others.
     Cronie,
@@ -139,12 +140,12 @@ enum Flavour {
 /// `crontab::Dialect` for clap.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Dialect {
-    /// Cron's five.
+    /// The five standard fields.
     #[default]
     Unix,
-    /// Six, the second in front (ofelia, go-crond, node-cron).
+    /// Six fields, starting with seconds (ofelia, go-crond, node-cron).
     Seconds,
-    /// Six, the year behind (supercronic).
+    /// Six fields, ending with the year (supercronic).
     Years,
 }
 

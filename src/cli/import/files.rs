@@ -16,12 +16,11 @@ use punctual_base::limits;
 const FILES_MAX: usize = 10_000;
 
 /// Why Debian's cron leaves a file out.
-const DOTTED: &str = "Debian's cron reads only names of letters, digits, _ and - there, cronie reads this one too; say \
-                      --flavour debian or --flavour cronie";
+const DOTTED: &str = "Debian's cron ignores this file name but cronie reads it; specify --flavour debian or --flavour cronie";
 
 /// Why a timer's file is not all of it.
 const DROP_INS: &str =
-    "it has drop-ins, which may change its times; import what `systemctl cat` prints of it";
+    "it has drop-ins, which may change its times; import the output of `systemctl cat` instead";
 
 /// A file as it was found.
 pub(super) struct Source {
@@ -74,7 +73,7 @@ pub(super) fn read(what: &What) -> Result<Found, Failure> {
             // Two clusters would be taken for one.
             (None, None, _) => {
                 return Err(Failure::usage(
-                    "say which cluster or account standard input comes from: --origin NAME",
+                    "standard input needs --origin NAME, the cluster or account that the jobs come from",
                 ));
             }
         };
@@ -107,7 +106,7 @@ impl Found {
     fn file(&mut self, file: &Path, origin: &str, what: &What) -> Result<(), Failure> {
         let path = place(file).map(|p| p.to_string_lossy().into_owned());
         if self.sources.iter().any(|s| s.path == path) {
-            self.skip(file, "it is named twice, and read once", false);
+            self.skip(file, "it was given twice and is read once", false);
         } else if matches!(what, What::Systemd { .. }) && path.as_deref().is_some_and(has_drop_ins)
         {
             self.skip(file, DROP_INS, true);
@@ -179,11 +178,9 @@ fn directory(path: &Path, origin: &str, what: &What, found: &mut Found) -> Resul
         match what {
             // There are hundreds of other units.
             What::Systemd { .. } if !ends(&[".timer"]) => others = true,
-            _ if !file.is_file() => found.skip(
-                file,
-                "it is no file; directories within are not read",
-                false,
-            ),
+            _ if !file.is_file() => {
+                found.skip(file, "it is not a file; subdirectories are not read", false)
+            }
             What::Crontab(tab) => match why_skipped(&name, is_system, tab.flavour()) {
                 Some(reason) => {
                     found.skip(file, reason, reason == DOTTED && tab.flavour().is_none())
@@ -195,7 +192,7 @@ fn directory(path: &Path, origin: &str, what: &What, found: &mut Found) -> Resul
         }
     }
     if others {
-        found.skip(path, "all in it whose name does not end in .timer", false);
+        found.skip(path, "files whose names do not end in .timer", false);
     }
     Ok(())
 }
@@ -205,7 +202,7 @@ fn why_skipped(name: &str, is_system: bool, flavour: Option<Flavour>) -> Option<
     let left = [".rpmsave", ".rpmorig", ".rpmnew"];
     if name.starts_with(['.', '#']) || name.ends_with('~') || left.iter().any(|l| name.ends_with(l))
     {
-        return Some("cron reads no hidden files and no copies that editors and packages leave");
+        return Some("cron ignores hidden files and backup copies left by editors and packages");
     }
     let plain = name
         .bytes()

@@ -254,7 +254,7 @@ fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(),
     match elsewhere {
         Some(known) if args.origin.is_none() => Err(Failure::usage(format!(
             "{origin} was imported into the queue {:?}, not {:?}; if this is the file of another machine or user, \
-             name it (--origin web2:/etc/crontab); if its jobs are to move, say --origin {origin:?}",
+             name it (--origin web2:/etc/crontab); to move its jobs, pass --origin {origin:?}",
             known.queue, args.queue
         ))),
         _ => Ok(()),
@@ -268,7 +268,7 @@ fn means_to_remove_all(what: &What) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(
-        "there is no job in it, as after an export that failed; to remove all of an origin, import /dev/null with --origin and --prune",
+        "it contains no jobs, which can mean that an export failed; to remove all schedules of an origin, import /dev/null with --origin and --prune",
     ))
 }
 
@@ -307,7 +307,7 @@ fn zone_of(machine: &Machine) -> Result<String, Failure> {
     match machine.time_zone.as_deref().or(zone.iana_name()) {
         Some(name) => Ok(name.to_owned()),
         None => Err(Failure::usage(
-            "this machine's time zone has no IANA name; say --time-zone Europe/Berlin, or UTC",
+            "this machine's time zone has no IANA name; pass --time-zone Europe/Berlin, or UTC",
         )),
     }
 }

@@ -132,7 +132,7 @@ impl<'a> Shown<'a> {
         if !self.apply {
             let unasked = self.rows.iter().any(|r| r.outcome.is_none());
             let server = if unasked {
-                "no server was reached, so what exists is not known; "
+                "no server was reached, so existing schedules were not checked; "
             } else {
                 ""
             };
@@ -149,7 +149,9 @@ impl<'a> Shown<'a> {
             ));
         }
         if self.gone.iter().any(|g| g.outcome == "stays") {
-            output.line("what stays goes on running; --prune removes it, once no line is refused");
+            output.line(
+                "these schedules keep running; --prune removes them once no line is rejected",
+            );
         }
     }
 
@@ -315,7 +317,7 @@ fn how_read(plan: &Plan) -> String {
     let column = match plan.user_column {
         Some(true) => "with a user column",
         Some(false) => "without a user column",
-        None => "in doubt about a user column",
+        None => "with an uncertain user column",
     };
     let flavour = match plan.flavour {
         Flavour::Debian => "Debian's cron",

@@ -21,7 +21,7 @@ fn tables_are_aligned_without_trailing_blanks() {
 fn tables_fit_the_terminal_and_say_what_had_no_room() {
     for (columns, row, note) in [
         (32, "name  xxxxxxxxxxxxxxxxxxx…  last", ""),
-        (24, "name  xxxxxxxxxxxxxxxx…", "no room for C"),
+        (24, "name  xxxxxxxxxxxxxxxx…", "too narrow for C"),
     ] {
         let (mut output, out, err) = captured(Format::Table, false);
         output.columns = Some(columns);

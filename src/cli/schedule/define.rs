@@ -29,20 +29,20 @@ Examples:
   punctual schedule put reminder --at 2027-03-01T09:00:00Z --queue mail --payload '{\"to\": \"ann@example.com\"}'
   punctual schedule get nightly -o json > nightly.json; punctual schedule put copy --file nightly.json")]
 pub(in crate::cli) struct Put {
-    /// Its name: a-z, 0-9, '.', '_', '-'.
+    /// Schedule name: lowercase letters, digits, '.', '_' and '-'.
     schedule: String,
-    /// The schedule as JSON; `-` is standard input. Flags override it.
+    /// Read the schedule from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
     fields: Fields,
-    /// Only if nothing of this name exists.
+    /// Fail if the schedule already exists.
     #[arg(long, conflicts_with = "if_revision")]
     create_only: bool,
-    /// Only if it still has this revision.
+    /// Fail unless the current revision is this one.
     #[arg(long, value_name = "REVISION")]
     if_revision: Option<String>,
-    /// Show what would happen; change nothing.
+    /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -55,20 +55,20 @@ Examples:
   punctual schedule set nightly --max-attempts 3 --unset rule.end_at
   punctual schedule set billing --notify-on dead_lettered --notify-post https://hooks.slack.com/services/…")]
 pub(in crate::cli) struct Set {
-    /// Its name.
+    /// Schedule name.
     schedule: String,
-    /// What to change, as JSON; `null` removes a field. `-` is standard input. Flags override it.
+    /// Read the changes from a JSON file, where `null` removes a field. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
     fields: Fields,
-    /// Remove a field, named as in JSON, such as description, rule.end_at or labels.team; may be given several times.
+    /// Remove a field by its JSON name, such as description, rule.end_at or labels.team. Repeatable.
     #[arg(long, value_name = "FIELD")]
     unset: Vec<String>,
-    /// Only if it still has this revision.
+    /// Fail unless the current revision is this one.
     #[arg(long, value_name = "REVISION")]
     if_revision: Option<String>,
-    /// Show what would happen; change nothing.
+    /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
 }
@@ -78,10 +78,10 @@ pub(in crate::cli) struct Set {
 struct Fields {
     #[command(flatten)]
     rule: RuleArgs,
-    /// Handler that a worker must have (default: the schedule's name).
+    /// Job kind, which selects the worker's handler (default: the schedule's name).
     #[arg(long)]
     kind: Option<String>,
-    /// Queue of its executions.
+    /// Queue for the schedule's executions.
     #[arg(long)]
     queue: Option<String>,
     #[command(flatten)]
@@ -92,25 +92,25 @@ struct Fields {
     notify: NotifyArgs,
     #[command(flatten)]
     placement: PlacementArgs,
-    /// Free text.
+    /// Free-text description.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// 0 to 9, 9 is highest.
+    /// Priority from 0 (lowest) to 9 (highest).
     #[arg(long, value_name = "N")]
     priority: Option<u8>,
-    /// Attempts in all.
+    /// Maximum number of attempts, including the first.
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
-    /// What happens to an occurrence that is too late: skip, fire_latest, fire_all.
+    /// What to do with runs that were missed, for example during an outage: skip, fire_latest or fire_all.
     #[arg(long, value_name = "POLICY")]
     misfire: Option<String>,
-    /// What happens beside an open execution: allow, skip, buffer_one, buffer, cancel_running.
+    /// What to do if the previous run has not finished: allow, skip, buffer_one, buffer or cancel_running.
     #[arg(long, value_name = "POLICY")]
     overlap: Option<String>,
-    /// Longest time of one attempt.
+    /// Time limit for one attempt.
     #[arg(long, value_name = "DURATION")]
     attempt_timeout: Option<String>,
-    /// A label, name=value; may be given several times.
+    /// Add a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
 }
@@ -141,8 +141,7 @@ pub(super) async fn put(put: Put, client: &Client, output: &Output) -> Result<()
     put.fields.lay_over(&mut body)?;
     if !body.has("rule") {
         return Err(Failure::usage(
-            "no rule given; write --cron, --every or --at, or a file with a \"rule\"; to change a part of what exists: \
-             schedule set",
+            "no rule given; write --cron, --every or --at, or a file with a \"rule\"; to change part of an existing schedule, use `schedule set`",
         ));
     }
     let condition = match put.if_revision {
@@ -240,7 +239,7 @@ fn show_changes(before: Option<&Answer<Schedule>>, after: &Answer<Schedule>, out
     match before.filter(precedes) {
         Some(before) => changes::show(&before.text, &after.text, READ_ONLY, output),
         None => output.note(
-            "somebody else changed the schedule at the same time; `punctual schedule generations` lists each version",
+            "somebody else changed it at the same time; `punctual schedule generations` lists each version",
         ),
     }
 }
@@ -260,6 +259,6 @@ fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {
         output.note(&format!("warning: {}", warning.detail));
     }
     if answer.replayed {
-        output.note("this was done already");
+        output.note("this request had already been applied");
     }
 }

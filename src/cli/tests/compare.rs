@@ -57,6 +57,9 @@ fn each_line_of_a_crontab_is_compared() {
     };
     assert_eq!(line(1).last(), Some(&"day_fields"), "{out}");
     assert_eq!(line(2).last(), Some(&"0"), "{out}");
-    assert!(out.contains("line 3: refused by the cron crate: "), "{out}");
+    assert!(
+        out.contains("line 3: rejected by the cron crate: "),
+        "{out}"
+    );
     assert!(out.contains("line 4: refused: "), "{out}");
 }

@@ -24,7 +24,6 @@ use punctual_base::width;
 use punctual_calendar::Preview;
 use punctual_calendar::planner::identity;
 use punctual_model::command::outcome::Refusal;
-use punctual_model::execution::ExecutionState;
 use punctual_model::schedule::{DayTally, Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::lists::{Listing, Size, has_label};
 use punctual_wire as wire;
