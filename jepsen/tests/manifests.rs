@@ -78,7 +78,7 @@ fn many(cluster: &Cluster, name: &str, count: usize) {
 #[tokio::test]
 async fn the_tutorial_works_as_it_is_written() {
     let cluster = Cluster::start(1, "").await.expect("a node");
-    let page = include_str!("../../docs/reference/manifests.md");
+    let page = include_str!("../../docs/tutorials/schedules-in-git.md");
     let said = run(&cluster, &blocks(page, "```sh\n").collect::<String>());
     let shown = blocks(page, "```text\n").flat_map(|text| text.split('…'));
     for text in shown.chain([

@@ -1,4 +1,4 @@
-//! The commands of docs/guides/deploy.md, from nothing to an upgraded cluster, as somebody types them who knows only that page.
+//! The commands of docs/tutorials/three-nodes.md, from nothing to an upgraded cluster, as somebody types them who knows only that page.
 
 #![allow(
     clippy::expect_used,
@@ -18,16 +18,13 @@ use jepsen::cluster::binary;
 use serde_json::Value;
 use tokio::time::Instant;
 
-const SECTION: &str = "## The whole way, command by command\n";
 /// What the shell says after each step.
 const DONE: &str = "---- done";
 
-/// The commands below each heading of the section.
+/// The commands below each heading of the page.
 fn steps() -> Vec<(String, String)> {
-    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/deploy.md");
+    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/tutorials/three-nodes.md");
     let page = std::fs::read_to_string(page).expect("the page");
-    let section = page.split_once(SECTION).expect("the section").1;
-    let section = section.split("\n## ").next().expect("its text");
     let step = |text: &str| {
         let blocks = text.split("```sh\n").skip(1);
         let blocks = blocks.filter_map(|block| block.split_once("```"));
@@ -35,7 +32,7 @@ fn steps() -> Vec<(String, String)> {
         let title = text.lines().next().unwrap_or_default().to_owned();
         (title, code)
     };
-    section.split("\n### ").skip(1).map(step).collect()
+    page.split("\n## ").skip(1).map(step).collect()
 }
 
 /// Two numbers that can stand for the page's 707 and 717: with 1, 2 or 3 behind them they are free ports.
@@ -168,7 +165,7 @@ fn assert_each_second(ledger: &str, least: usize) {
 fn the_page_leads_from_nothing_to_an_upgraded_cluster() {
     let [api, peers] = free_tens();
     let steps = steps();
-    assert_eq!(steps.len(), 6);
+    assert_eq!(steps.len(), 7);
     let mut shell = Shell::open();
     for (title, code) in &steps {
         let code = code.replace("707", &api).replace("717", &peers);

@@ -88,7 +88,7 @@ const TOP: &[Key] = &[
         ..key(
             "dev",
             &[
-                "Development: one node, loopback only, no authentication, manual clock allowed.",
+                "Development mode: one node on loopback, without authentication. Allows the manual clock.",
                 "The flag --dev sets it.",
             ],
         )
@@ -101,8 +101,8 @@ const TOP: &[Key] = &[
         ..key(
             "clock",
             &[
-                "Where replicated time comes from. \"manual\": it stands still until",
-                "POST /v1/dev/clock:advance moves it, so that a month passes in a second.",
+                "The source of time. A \"manual\" clock stands still until POST /v1/dev/clock:advance moves",
+                "it, so that you can test a month of schedules in seconds.",
             ],
         )
     },
@@ -115,7 +115,8 @@ const TOP: &[Key] = &[
         ..key(
             "max_clock_skew",
             &[
-                "How far the nodes' wall clocks may be apart before a leader against a majority of them hands over.",
+                "The largest allowed difference between the nodes' clocks. A leader whose clock differs",
+                "from the majority by more than this hands over.",
             ],
         )
     },
@@ -128,8 +129,8 @@ const TOP: &[Key] = &[
         ..key(
             "max_clock_leap",
             &[
-                "How far a leader's wall clock may be from what the log and the time since let expect. Beyond it, a",
-                "majority of the cluster's clocks or an operator has to confirm it. Nothing fires earlier than by this.",
+                "The largest jump of the leader's clock that is accepted without confirmation by a majority",
+                "of the clocks or by an operator. No job starts more than this much early.",
             ],
         )
     },
@@ -140,7 +141,7 @@ const TOP: &[Key] = &[
         get: |c| plain(c.node_id),
         ..key(
             "node_id",
-            &["This node's number. Only a machine that replaces this one may use it again."],
+            &["This node's id. Reuse it only for a node that replaces this one."],
         )
     },
     Key {
@@ -151,7 +152,7 @@ const TOP: &[Key] = &[
         get: |c| quoted(&c.cluster_name),
         ..key(
             "cluster_name",
-            &["Name of the cluster. A node of another name is refused."],
+            &["The name of the cluster. Nodes with another name cannot connect."],
         )
     },
     Key {
@@ -159,7 +160,10 @@ const TOP: &[Key] = &[
         range: "a directory on a local disk, one per node; relative to the working directory",
         set: |c, v| text(v).map(|t| c.data_dir = PathBuf::from(t)),
         get: |c| path_of(Some(&c.data_dir)),
-        ..key("data_dir", &["Where the node stores everything."])
+        ..key(
+            "data_dir",
+            &["The directory in which the node stores its data."],
+        )
     },
     Key {
         example: "\"2GiB\"",
@@ -169,8 +173,8 @@ const TOP: &[Key] = &[
         ..key(
             "disk_reserve",
             &[
-                "Free space on the disk of data_dir below which a leader takes no new work (507), so",
-                "that what is there can end and be deleted. Default: 1 % of the disk, at most 512MiB.",
+                "The leader rejects new work with 507 when its disk has less free space than this. Existing",
+                "jobs can still finish and be deleted. Default: 1% of the disk, at most 512MiB.",
             ],
         )
     },
@@ -179,7 +183,10 @@ const TOP: &[Key] = &[
         range: "address:port",
         set: |c, v| address(v).map(|a| c.listen = a),
         get: |c| quoted(c.listen),
-        ..key("listen", &["Where the API listens."])
+        ..key(
+            "listen",
+            &["The address on which the API and the console listen."],
+        )
     },
     Key {
         example: "\"http://10.0.0.1:7070\"",
@@ -189,8 +196,8 @@ const TOP: &[Key] = &[
         ..key(
             "api_url",
             &[
-                "URL under which clients and other nodes reach this node's API.",
-                "Default: the api_url of this node in [[peers]], else http:// (https:// with [tls]) and listen.",
+                "The URL at which clients and other nodes reach this node's API. Default: this node's",
+                "api_url in [[peers]], or else the listen address.",
             ],
         )
     },
@@ -202,9 +209,9 @@ const TOP: &[Key] = &[
         ..key(
             "api_hosts",
             &[
-                "Further names under which clients reach this node's API, such as a load balancer's.",
-                "IP addresses, localhost and the name in api_url are always known. A request to any other",
-                "name is refused, because a web page could send it.",
+                "Additional host names of this node's API, such as a load balancer's. IP addresses,",
+                "localhost and the name in api_url always work. Other names are rejected, to protect",
+                "against DNS rebinding.",
             ],
         )
     },
@@ -215,7 +222,7 @@ const TOP: &[Key] = &[
         get: |c| c.peer_listen.and_then(quoted),
         ..key(
             "peer_listen",
-            &["Where the node listens for other nodes. Absent for a node that is alone."],
+            &["The address on which the node listens for other nodes. A single node needs none."],
         )
     },
     Key {
@@ -226,10 +233,9 @@ const TOP: &[Key] = &[
         ..key(
             "peer_secret",
             &[
-                "What the nodes of the cluster know and strangers do not: make it with `openssl rand -hex 32`.",
-                "Nodes prove it to each other before they say anything else. To change it, give every node",
-                "\"NEW OLD\", one after the other, and then \"NEW\". The environment variable PUNCTUAL_PEER_SECRET",
-                "overrides it.",
+                "The shared secret with which nodes authenticate each other. Generate it with `openssl rand",
+                "-hex 32`. To change it, restart each node with \"NEW OLD\", and then each with \"NEW\". The",
+                "environment variable PUNCTUAL_PEER_SECRET overrides it.",
             ],
         )
     },
@@ -240,7 +246,7 @@ const TOP: &[Key] = &[
         get: |c| path_of(c.peer_secret_file.as_deref()),
         ..key(
             "peer_secret_file",
-            &["A file that holds what peer_secret would. Only the node should be able to read it."],
+            &["A file that contains the peer secret. Only the node should be able to read it."],
         )
     },
     Key {
@@ -251,8 +257,8 @@ const TOP: &[Key] = &[
         ..key(
             "peer_port_unprotected",
             &[
-                "Let nodes on several machines talk without a peer_secret. Whoever reaches a peer port can",
-                "pass for a node of the cluster.",
+                "Allow nodes on different machines to connect without a peer secret. Anyone who can reach a",
+                "peer port can then act as a node.",
             ],
         )
     },
@@ -264,8 +270,8 @@ const TOP: &[Key] = &[
         ..key(
             "join",
             &[
-                "Start empty and wait until `punctual cluster add-member` adds this node to a running",
-                "cluster, instead of founding one from [[peers]]. Ignored once the node has data.",
+                "Start empty and wait for `punctual cluster add-member`, instead of forming a new cluster",
+                "from [[peers]]. Ignored once the node has data.",
             ],
         )
     },
@@ -277,7 +283,8 @@ const TOP: &[Key] = &[
         ..key(
             "auto_replace",
             &[
-                "false: a node that comes back with an empty disk votes only after `punctual cluster replace`.",
+                "Let a node that restarts with an empty disk become a voter again automatically. If false,",
+                "it waits for `punctual cluster replace`.",
             ],
         )
     },
@@ -289,8 +296,8 @@ const TOP: &[Key] = &[
         ..key(
             "insecure_no_auth",
             &[
-                "Let everybody who reaches this node's API without a token do everything. Tokens that are",
-                "sent are still held to their rights. For the change to tokens, and for a lost admin token.",
+                "Give requests without a token full access. Requests with a token keep that token's",
+                "permissions. Use it while you introduce tokens, or to replace a lost admin token.",
             ],
         )
     },
@@ -303,9 +310,9 @@ const TOP: &[Key] = &[
         ..key(
             "admin_token_file",
             &[
-                "A file that holds the first admin token of a new cluster: punctual_ and 64 hexadecimal digits,",
-                "made with: echo \"punctual_$(openssl rand -hex 32)\". Without it the cluster draws one, and the",
-                "node that leads prints it, once. Not read again once there is an admin token.",
+                "A file with the first admin token of a new cluster. Generate the token with `echo",
+                "\"punctual_$(openssl rand -hex 32)\"`. Without this file, the leader generates a token and",
+                "prints it once. Ignored once the cluster has an admin token.",
             ],
         )
     },

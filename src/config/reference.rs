@@ -1,16 +1,21 @@
-//! `config/reference.toml`: every key with its meaning, written from the definitions.
+//! Generates `config/reference.toml` and `docs/reference/configuration.md` from the definitions of the keys.
 //!
-//! Callers: a test that compares it with the file in the repository, and `punctual serve --print-reference`.
+//! Callers: tests that compare them with the files in the repository, and `punctual serve --print-reference`.
 
 use super::keys::{Key, PEER_KEYS, Scope, keys};
 
 const HEAD: &str = "\
 # Every configuration key of `punctual serve --config FILE`, with its default.
-# Written from the definitions in src/config/keys.rs; a test compares it. Do not edit by hand.
+# Generated from src/config/keys.rs. Do not edit by hand.
 #
 # A key that is commented out has no default. Every change needs a restart of the node.
-# Flags of `punctual serve` override the file. Unknown keys are refused.
+# Flags of `punctual serve` override the file. Unknown keys are rejected.
 ";
+
+const PEERS: [&str; 2] = [
+    "The initial nodes of the cluster, including this one. Use the same list on every node, with one",
+    "entry per node. A single node needs none. All three keys are required.",
+];
 
 /// The reference as TOML that can be used as it is.
 #[must_use]
@@ -25,10 +30,11 @@ pub fn render() -> String {
         }
         describe(&mut out, key, name);
     }
-    out.push_str(
-        "\n# The nodes that found the cluster, this one included; the same list on every node, once per\n\
-         # node. Absent for a node that is alone. All three keys are required.\n# [[peers]]\n",
-    );
+    out.push('\n');
+    for line in PEERS {
+        out.push_str(&format!("# {line}\n"));
+    }
+    out.push_str("# [[peers]]\n");
     for key in PEER_KEYS {
         out.push_str(&format!(
             "# {} = {}  # {}\n",
@@ -43,17 +49,57 @@ fn describe(out: &mut String, key: &Key, name: &str) {
     for line in key.doc {
         out.push_str(&format!("# {line}\n"));
     }
-    let scope = match key.scope {
-        Scope::Node => "per node",
-        Scope::Cluster => "the same on every node",
-    };
-    out.push_str(&format!(
-        "# Allowed: {}. {scope}; since {}.\n",
-        key.range, key.since
-    ));
+    out.push_str(&format!("# {}\n", constraints(key)));
     if key.default.is_empty() {
         out.push_str(&format!("# {name} = {}\n", key.example));
     } else {
         out.push_str(&format!("{name} = {}\n", key.default));
     }
+}
+
+fn constraints(key: &Key) -> String {
+    let scope = match key.scope {
+        Scope::Node => "",
+        Scope::Cluster => " Use the same value on every node.",
+    };
+    format!("Allowed: {}.{scope} Since {}.", key.range, key.since)
+}
+
+/// The reference as a page of the manual.
+#[cfg(test)]
+pub(super) fn page() -> String {
+    let mut out = String::from(
+        "# Configuration reference\n\n\
+         <!-- Generated from src/config/keys.rs. Do not edit by hand. -->\n\n\
+         `punctual serve --config FILE` reads these keys from a TOML file. Flags override the file, and every change needs a\n\
+         restart. `punctual config check` validates a file, and `punctual config dump` shows the values in effect.\n\
+         [`config/reference.toml`](../../config/reference.toml) has the same content as a file that you can copy.\n\n\
+         ## General\n",
+    );
+    let mut section = "";
+    for key in keys() {
+        let of = key.path.rsplit_once('.').map_or("", |(of, _)| of);
+        if of != section {
+            out.push_str(&format!("\n## `[{of}]`\n"));
+            section = of;
+        }
+        let value = if key.default.is_empty() {
+            format!("Example: `{}`.", key.example)
+        } else {
+            format!("Default: `{}`.", key.default)
+        };
+        let (path, doc, constraints) = (key.path, key.doc.join("\n"), constraints(key));
+        out.push_str(&format!(
+            "\n### `{path}`\n\n{doc}\n\n{value} {constraints}\n"
+        ));
+    }
+    out.push_str(&format!("\n## `[[peers]]`\n\n{}\n\n", PEERS.join("\n")));
+    out.push_str("| Key | Meaning | Example |\n|---|---|---|\n");
+    for key in PEER_KEYS {
+        out.push_str(&format!(
+            "| `{}` | {} | `{}` |\n",
+            key.name, key.doc, key.example
+        ));
+    }
+    out
 }

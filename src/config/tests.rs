@@ -66,6 +66,19 @@ fn the_reference_in_the_repository_is_current() {
 }
 
 #[test]
+fn the_configuration_reference_page_is_current() {
+    let path = repo("docs/reference/configuration.md");
+    if std::env::var_os("PUNCTUAL_WRITE_REFERENCE").is_some() {
+        std::fs::write(&path, reference::page()).unwrap();
+    }
+    assert_eq!(
+        std::fs::read_to_string(&path).unwrap(),
+        reference::page(),
+        "run PUNCTUAL_WRITE_REFERENCE=1 cargo test --lib config::"
+    );
+}
+
+#[test]
 fn the_samples_are_usable_and_belong_together() {
     let dev = ServeConfig::load(Some(&repo("config/dev.toml")), &Overrides::default()).unwrap();
     assert!(dev.dev);

@@ -237,9 +237,9 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_shows_the_file_that_a_lost_node_prints() {
-        let readme = include_str!("../../README.md");
-        let shown = readme.split("```toml\n").nth(1).expect("a configuration");
+    fn the_deployment_guide_shows_the_file_that_a_lost_node_prints() {
+        let guide = include_str!("../../docs/guides/deploy.md");
+        let shown = guide.split("```toml\n").nth(1).expect("a configuration");
         let shown = shown.split("```").next().expect("its end");
         let told = ServeConfig::parse(shown).expect("readable");
         assert!(told.check().is_empty());

@@ -278,7 +278,7 @@ async fn work_waits_for_a_preferred_worker_and_then_takes_any_that_fits() {
 async fn one_more_waits_behind_the_holder_of_a_unique_key() {
     let nodes = Nodes::two(906).await;
     let submit = async |id: &str| {
-        let mut body = of_the_page("One more behind");
+        let mut body = of_the_page("Unique keys");
         (body["execution_id"], body["queue"]) = (json!(id), json!("q"));
         nodes.good(&format!("POST {EXECUTIONS}"), &body).await["execution_id"].clone()
     };

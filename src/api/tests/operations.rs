@@ -110,7 +110,7 @@ async fn dead_letters_are_replayed_as_the_page_shows() {
     // The one that failed again is not replayed again.
     nodes.cluster.pass(3_000).await;
     assert!(nodes.claim(0, "w", 10, 1_000).await.is_empty());
-    let shown = of_the_page("answers with its progress");
+    let shown = of_the_page("returns the progress");
     let names = |value: &Value| -> Vec<String> {
         value
             .as_object()

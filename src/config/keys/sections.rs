@@ -14,14 +14,17 @@ pub(super) const KEYS: &[Key] = &[
         range: "error, warn, info, debug, trace; per module: \"info,punctual_raft=debug\"",
         set: |c, v| text(v).map(|t| c.log.level = t),
         get: |c| quoted(&c.log.level),
-        ..key("log.level", &["What is logged, to standard error."])
+        ..key(
+            "log.level",
+            &["The lowest level that is logged to standard error."],
+        )
     },
     Key {
         default: "\"text\"",
         range: "\"text\", \"json\"",
         set: |c, v| log_format(v).map(|f| c.log.format = f),
         get: |c| quoted(c.log.format.as_str()),
-        ..key("log.format", &["Form of a log line."])
+        ..key("log.format", &["The format of log lines."])
     },
     Key {
         example: "\"certificate.pem\"",
@@ -31,9 +34,9 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "tls.certificate_file",
             &[
-                "The certificate that the API shows its clients, in PEM, and behind it those between it and the",
-                "authority that they trust. With it the API speaks HTTPS only (TLS 1.2 and 1.3, HTTP/1.1 and HTTP/2).",
-                "Both files are read again when they change.",
+                "The API's certificate in PEM, followed by any intermediate certificates. If set, the API",
+                "accepts only HTTPS (TLS 1.2 and 1.3, HTTP/1.1 and HTTP/2). The certificate and key are",
+                "reloaded when they change.",
             ],
         )
     },
@@ -45,7 +48,7 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "tls.key_file",
             &[
-                "The private key of that certificate, in PEM. Only the node should be able to read it.",
+                "The private key of the API's certificate, in PEM. Only the node should be able to read it.",
             ],
         )
     },
@@ -57,8 +60,9 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "peer_tls.ca_file",
             &[
-                "The authorities that sign the certificates of nodes, in PEM. With it nodes speak only mutual TLS 1.3",
-                "to each other. All three files are read again when they change.",
+                "The certificate authorities that sign the nodes' certificates, in PEM. If set, nodes",
+                "connect to each other only with mutual TLS 1.3. All three files are reloaded when they",
+                "change.",
             ],
         )
     },
@@ -70,7 +74,8 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "peer_tls.certificate_file",
             &[
-                "This node's certificate, for servers and clients; it names the host of its peer_addr.",
+                "This node's certificate in PEM. It must be valid for servers and clients, and name the",
+                "host of the node's peer_addr.",
             ],
         )
     },
@@ -81,7 +86,7 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| path_of(c.peer_tls.key_file.as_deref()),
         ..key(
             "peer_tls.key_file",
-            &["The private key of that certificate, in PEM."],
+            &["The private key of this node's certificate, in PEM."],
         )
     },
     Key {
@@ -93,8 +98,8 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "raft.heartbeat",
             &[
-                "Pause between two heartbeats of the leader, and how long one may take: above the",
-                "longest round trip between two nodes.",
+                "The interval and timeout of the leader's heartbeats. It must be longer than the slowest",
+                "round trip between two nodes.",
             ],
         )
     },
@@ -106,7 +111,9 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| span_of(c.raft.election_min),
         ..key(
             "raft.election_min",
-            &["Shortest wait before a node stands again, when nobody has won an election."],
+            &[
+                "The shortest wait before a node starts another election, when the last one had no winner.",
+            ],
         )
     },
     Key {
@@ -118,8 +125,8 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "raft.election_max",
             &[
-                "Longest such wait, and the silence after which a leader is replaced. One whose process has",
-                "ended is replaced at once.",
+                "The longest wait before another election, and the time after which a silent leader is",
+                "replaced. A leader whose process has ended is replaced at once.",
             ],
         )
     },
@@ -130,7 +137,7 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| size_of(c.snapshot.log_bytes),
         ..key(
             "snapshot.log_bytes",
-            &["A snapshot is taken after this much log."],
+            &["Take a snapshot after this much has been written to the log."],
         )
     },
     Key {
@@ -140,7 +147,7 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| span_of(c.snapshot.interval),
         ..key(
             "snapshot.interval",
-            &["Or after this time, if anything changed."],
+            &["Also take a snapshot after this time, if anything changed."],
         )
     },
     Key {
@@ -150,7 +157,10 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| size_of(c.snapshot.log_tail_bytes),
         ..key(
             "snapshot.log_tail_bytes",
-            &["Log kept behind the applied index, so that a node that was away needs no snapshot."],
+            &[
+                "How much applied log to keep, so that a node that was down can catch up without a",
+                "snapshot.",
+            ],
         )
     },
     Key {
@@ -160,7 +170,7 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| size_of(c.store.cache_bytes),
         ..key(
             "store.cache_bytes",
-            &["Block cache of the store, in memory."],
+            &["The size of the store's block cache in memory."],
         )
     },
     Key {
@@ -170,7 +180,9 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| size_of(c.store.write_buffer_bytes),
         ..key(
             "store.write_buffer_bytes",
-            &["Unflushed writes held in memory. More means fewer flushes and a longer restart."],
+            &[
+                "The memory for unflushed writes. A larger buffer means fewer flushes and slower restarts.",
+            ],
         )
     },
     Key {
@@ -181,8 +193,8 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "bounds.connections_max",
             &[
-                "Open API connections; for one more, the longest idle one is closed. Lowered at start,",
-                "with a line in the log, when the process may not open that many files (ulimit -n).",
+                "The maximum number of API connections. At the limit, the longest-idle connection is",
+                "closed. The node lowers this value and logs it if `ulimit -n` is too small.",
             ],
         )
     },
@@ -193,7 +205,9 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| plain(c.bounds.waiting_claims_max),
         ..key(
             "bounds.waiting_claims_max",
-            &["Claims that wait for work at the leader; more are answered 429."],
+            &[
+                "The maximum number of claims that wait for work at the leader. Further claims get 429.",
+            ],
         )
     },
     Key {
@@ -203,7 +217,7 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| plain(c.bounds.queued_commands_max),
         ..key(
             "bounds.queued_commands_max",
-            &["Commands that wait for the log; more are answered 429."],
+            &["The maximum number of writes that wait for the log. Further writes get 429."],
         )
     },
     Key {
@@ -214,8 +228,8 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "http_calls.enabled",
             &[
-                "Make HTTP calls (schedules with --post, --get or \"http\", and notices) from this node. Without it",
-                "`punctual worker --http` has to.",
+                "Run HTTP jobs and send HTTP notifications from this node. If it is false on all nodes, run",
+                "`punctual worker --http` instead.",
             ],
         )
     },
@@ -226,7 +240,7 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| plain(c.http_calls.slots),
         ..key(
             "http_calls.slots",
-            &["Calls that this node makes at a time."],
+            &["The number of HTTP jobs that this node runs at once."],
         )
     },
     Key {
@@ -236,7 +250,9 @@ pub(super) const KEYS: &[Key] = &[
         get: |c| plain(c.http_calls.per_host),
         ..key(
             "http_calls.per_host",
-            &["How many of them one host may have, so that one that hangs leaves room for others."],
+            &[
+                "The number of slots that one host can use, so that a slow host cannot block the others.",
+            ],
         )
     },
     Key {
@@ -248,8 +264,9 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "http_calls.allow",
             &[
-                "Where calls may go, for every tenant. Empty: any host for the tenant default, none for others.",
-                "Link-local addresses and the metadata services of clouds are never called.",
+                "The hosts that HTTP jobs of every tenant may contact. If empty, the tenant \"default\" may",
+                "contact any host, and other tenants none. Link-local and cloud metadata addresses are",
+                "always blocked.",
             ],
         )
     },
@@ -262,8 +279,8 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "http_calls.private_networks",
             &[
-                "Let calls reach this machine and private networks (10.0.0.0/8 and the like). Whoever may submit",
-                "work then reaches what the nodes reach. With dev they always do.",
+                "Let HTTP jobs contact this machine and private networks such as 10.0.0.0/8. Anyone who can",
+                "submit jobs can then reach those addresses. Always on with dev.",
             ],
         )
     },
@@ -275,8 +292,9 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "http_calls.secrets",
             &[
-                "Secrets that calls may name: each file is one, and its name is the secret's. Those of a tenant",
-                "other than default are in a directory of its name. PUNCTUAL_SECRET_NAME in the environment does too.",
+                "A directory of secrets for HTTP jobs, one per file, named after the secret. Tenants other",
+                "than \"default\" use a subdirectory with their name. Secrets can also come from variables",
+                "named `PUNCTUAL_SECRET_NAME`.",
             ],
         )
     },

@@ -1,0 +1,143 @@
+//! Runs the commands of the README and the tutorials in order, in one shell for each page.
+//!
+//! - A `sh` or `bash` block is run. Each command must succeed, unless its line says `# exit code N`.
+//! - A `python` block that starts with `# NAME.py` is saved under that name.
+//! - The lines of a `text` block must appear in the output, up to a `…`.
+//!
+//! `jepsen/tests/operations.rs` runs the three-node tutorial.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::port::Port;
+use crate::{read, root};
+
+/// The language and content of each code block.
+fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    let blocks = page.split("```").skip(1).step_by(2);
+    blocks.filter_map(|block| block.split_once('\n'))
+}
+
+fn script(page: &str) -> String {
+    let mut script = String::new();
+    for (language, code) in blocks(page) {
+        match language {
+            "sh" | "bash" => script.extend(code.lines().map(checked)),
+            "python" => {
+                if let Some(name) = code.lines().next().and_then(|line| line.strip_prefix("# ")) {
+                    script += &format!("cat > {name} <<'END_OF_FILE'\n{code}END_OF_FILE\n");
+                }
+            }
+            _ => {}
+        }
+    }
+    script
+}
+
+fn checked(line: &str) -> String {
+    match line.split_once("# exit code ") {
+        Some((command, rest)) => {
+            let code = rest.split(':').next().unwrap_or(rest);
+            format!("code=0; {command} || code=$?; test $code = {code}\n")
+        }
+        None => format!("{line}\n"),
+    }
+}
+
+fn executable(path: &Path, body: &str) {
+    fs::create_dir_all(path.parent().expect("a directory")).expect("a directory");
+    fs::write(path, format!("#!/usr/bin/env bash\n{body}\n")).expect("a file");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("permissions");
+}
+
+/// Makes `dir` look like the repository after a build.
+fn checkout(dir: &Path, port: &Port) {
+    let (binary, address) = (env!("CARGO_BIN_EXE_punctual"), port.address);
+    // Nodes get a free port, and requests get more time for a busy machine.
+    executable(
+        &dir.join("target/quick/punctual"),
+        &format!(
+            "[ \"$1\" != serve ] || exec '{binary}' \"$@\" --listen {address}\n\
+             exec '{binary}' --timeout 60s \"$@\""
+        ),
+    );
+    // These two build Punctual and run this test, so here they only have to exist.
+    for name in ["scripts/demo", "scripts/test"] {
+        let real = root().join(name);
+        executable(&dir.join(name), &format!("test -x '{}'", real.display()));
+    }
+    symlink(root().join("clients"), dir.join("clients")).expect("a link");
+}
+
+/// Runs a page and then the commands `after`. Returns the output.
+fn run(path: &str, after: &str) -> String {
+    let page = read(path);
+    let (dir, port) = (
+        tempfile::tempdir().expect("a directory"),
+        Port::reserve().expect("a port"),
+    );
+    checkout(dir.path(), &port);
+    let log = dir.path().join("output");
+    let output = File::options()
+        .create(true)
+        .append(true)
+        .open(&log)
+        .expect("a file");
+    let script = format!("PATH=$PWD/target/quick:$PATH\n{}{after}", script(&page));
+    let mut shell = Command::new("timeout")
+        .args(["300", "bash", "-eu", "-c", &script])
+        .current_dir(&dir)
+        .env("TMPDIR", dir.path())
+        .env("PUNCTUAL_SERVER", format!("http://{}", port.address))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env_remove("PUNCTUAL_TOKEN")
+        .env_remove("PUNCTUAL_TOKEN_FILE")
+        .stdin(Stdio::null())
+        .stdout(output.try_clone().expect("a file"))
+        .stderr(output)
+        .process_group(0)
+        .spawn()
+        .expect("a shell");
+    let status = shell.wait().expect("an exit status");
+    // Ends the nodes and workers that the page started. The group is empty if they have stopped already.
+    let _killed = Command::new("kill")
+        .args(["-KILL", "--", &format!("-{}", shell.id())])
+        .output();
+
+    let output = fs::read_to_string(log).expect("text");
+    assert!(
+        status.success(),
+        "{path}: {status} after this output:\n{output}"
+    );
+    let shown = blocks(&page).filter(|(language, _)| *language == "text");
+    for line in shown.flat_map(|(_, text)| text.lines()) {
+        let line = line.split('…').next().unwrap_or(line);
+        assert!(
+            output.contains(line),
+            "{path} shows {line:?}, but printed:\n{output}"
+        );
+    }
+    output
+}
+
+#[test]
+fn the_readme_works_in_order() {
+    let wait = "until punctual execution list --queue cron | grep succeeded; do sleep 0.2; done";
+    let output = run("README.md", wait);
+    assert!(output.contains("Hello from cron"), "{output}");
+}
+
+#[test]
+fn the_first_schedule_tutorial_works() {
+    let output = run("docs/tutorials/first-schedule.md", "");
+    assert!(output.contains("report.txt"), "{output}");
+}
+
+#[test]
+fn the_git_tutorial_works_from_its_first_step() {
+    let output = run("docs/tutorials/schedules-in-git.md", "");
+    assert!(output.contains("pruned"), "{output}");
+}
