@@ -22,6 +22,15 @@ from urllib.parse import quote
 if TYPE_CHECKING:
     from typing_extensions import NotRequired
 '''
+ASYNC_HEAD = '''"""The endpoints of the API for asyncio. Written by clients/generate: do not edit."""
+# mypy: disable-error-code="no-any-return"
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal, Optional
+
+from .calls import ('''
 PYTHON_CALLS = '''
 
 def _part(text: object) -> str:
@@ -90,7 +99,8 @@ def python_dict(name: str, members: dict[str, str]) -> str:
     return "\n".join([f"{name}={{", *(f"                {pair}," for pair in pairs), "            }"])
 
 
-def python_call(call: Operation) -> list[str]:
+def python_call(call: Operation, is_async: bool = False) -> list[str]:
+    define, send = ("async def", "await self.call") if is_async else ("def", "self.call")
     first = ["self", *(f"{name}: str" for name in call.inside)]
     if call.body:
         kind = type_of(call.body, "python")
@@ -99,21 +109,34 @@ def python_call(call: Operation) -> list[str]:
     named += [f"{name}: str | None = None" for name in call.headers]
     answer = f"{call.page_of()}Page" if call.page_of() else type_of(call.answer, "python") if call.answer else "None"
     parameters = first + (["*", *named] if named else [])
-    head = f"    def {snake(call.name)}({', '.join(parameters)}) -> {answer}:"
+    head = f"    {define} {snake(call.name)}({', '.join(parameters)}) -> {answer}:"
     if len(head) > WIDTH:
         lines = [f"        {one}," for one in parameters]
-        head = "\n".join([f"    def {snake(call.name)}(", *lines, f"    ) -> {answer}:"])
+        head = "\n".join([f"    {define} {snake(call.name)}(", *lines, f"    ) -> {answer}:"])
     path = re.sub(r"{(\w+)}", r"{_part(\1)}", call.path)
     given = [f'"{call.method}"', f'f"{path}"' if call.inside else f'"{path}"']
     given += ["body"] if call.body else []
     given += [python_dict("query", {name: name for name in call.query})] if call.query else []
     given += [python_dict("headers", {header: name for name, header in call.headers.items()})] if call.headers else []
-    line = f"        return self.call({', '.join(given)})"
+    line = f"        return {send}({', '.join(given)})"
     if len(line) > WIDTH or "\n" in line:
-        line = "\n".join(["        return self.call(", *(f"            {one}," for one in given), "        )"])
+        line = "\n".join([f"        return {send}(", *(f"            {one}," for one in given), "        )"])
     return ["", head, *wrapped(call.about, "        ", '"""', '"""'), line]
+
+
+def async_python(document: dict[str, Any], calls: list[Operation]) -> str:
+    methods = [line for call in calls for line in python_call(call, is_async=True)]
+    code = re.sub(r'""".*?"""|"[^"\n]*"', "", "\n".join(methods), flags=re.S)
+    defined = {*document["components"]["schemas"], *(f"{page}Page" for call in calls if (page := call.page_of()))}
+    imports = [f"    {name}," for name in sorted(defined & set(re.findall(r"\w+", code)))]
+    base = PYTHON_CALLS[PYTHON_CALLS.index("    def call(") :].replace("def call(", "async def call(")
+    head = ["", "", "class AsyncCalls:", '    """Every endpoint of the API. `AsyncClient` sends the requests."""', "", base]
+    return "\n".join([ASYNC_HEAD, *imports, "    _part,", ")", *head, *methods]) + "\n"
 
 
 def files(document: dict[str, Any], calls: list[Operation]) -> dict[str, str]:
     """The generated files, by their path under clients/."""
-    return {"python/src/punctual/calls.py": python(document, calls)}
+    return {
+        "python/src/punctual/calls.py": python(document, calls),
+        "python/src/punctual/async_calls.py": async_python(document, calls),
+    }

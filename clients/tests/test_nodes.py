@@ -5,6 +5,8 @@ Run by scripts/check-clients. PUNCTUAL_BIN is the server; CLIENTS names the lang
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 import os
 import re
 import signal
@@ -12,9 +14,11 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import unittest
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -58,6 +62,9 @@ class Cluster:
         token = (directory / "admin-token").read_text().strip()
         self.environment = {**os.environ, "PUNCTUAL_SERVER": servers, "PUNCTUAL_TOKEN": token}
         self.client = punctual.Client(servers, token=token)
+
+    def new_client(self) -> punctual.Client:
+        return punctual.Client(self.client.servers, token=self.environment["PUNCTUAL_TOKEN"], timeout=PATIENCE)
 
     def run(self, *words: str) -> None:
         script = CLIENTS.parent / "scripts/dev-cluster"
@@ -189,6 +196,8 @@ class Programs:
         assert cluster.execution(left)["state"] == "ready"
 
     def test_the_examples_of_the_page_work(self) -> None:
+        if self.language == "python":
+            raise unittest.SkipTest("python/tests/test_install.py runs them")
         of = LANGUAGES[self.language]
         page = (CLIENTS / self.language / "README.md").read_text()
         examples = re.findall(r"```(?:python|ts)\n(.*?)```", page, re.S)
@@ -218,6 +227,58 @@ class Python(Programs, unittest.TestCase):
         until("the next begins", lambda: cluster.execution(endless)["state"] == "leased")
         cluster.client.cancel_execution("default", endless)
         until("it is cancelled", lambda: cluster.execution(endless)["state"] == "cancelled")
+
+    def test_batched_submissions_survive_leader_kills_exactly_once(self) -> None:
+        app = punctual.App(queue=self.queue, client=cluster.new_client())
+        task = app.task(name="count")(lambda number: None)
+        numbers, is_over = itertools.count(), threading.Event()
+        by_threads: dict[str, int] = {}
+        by_tasks: dict[str, int] = {}
+
+        # The pauses keep the number of executions small. They do not order anything.
+        def from_thread() -> None:
+            while not is_over.wait(0.02):
+                number = next(numbers)
+                by_threads[task.enqueue(number).id] = number
+
+        async def from_asyncio() -> None:
+            while not is_over.is_set():
+                sent = list(itertools.islice(numbers, 8))
+                handles = await asyncio.gather(*map(task.enqueue_async, sent))
+                by_tasks.update(zip((handle.id for handle in handles), sent))
+                await asyncio.sleep(0.005)
+
+        def both_progress() -> None:
+            threads, tasks = len(by_threads), len(by_tasks)
+            until("more submissions", lambda: len(by_threads) > threads + 50 and len(by_tasks) > tasks + 50)
+
+        with ThreadPoolExecutor(9) as pool:
+            callers = [pool.submit(asyncio.run, from_asyncio()), *(pool.submit(from_thread) for _ in range(8))]
+            try:
+                for _ in range(2):
+                    both_progress()
+                    dead = cluster.kill_leader()
+                    both_progress()
+                    cluster.run("start", str(dead))
+            finally:
+                is_over.set()
+        for caller in callers:
+            caller.result()
+        stored = punctual.pages(app.client.list_executions, "default", queue=self.queue, view="full", page_size=1_000)
+        assert {one["execution_id"]: one["payload"]["number"] for one in stored} == {**by_threads, **by_tasks}
+        assert len(by_threads) + len(by_tasks) == next(numbers)
+
+    def test_a_client_finds_the_leader(self) -> None:
+        client = cluster.new_client()
+
+        def talks_to_leader() -> bool:
+            client.submit_execution("default", {"kind": "work", "queue": self.queue})
+            view = client.get_cluster(consistency="stale")
+            return view["node"] == view["leader"]
+
+        for server in client.servers:
+            client._nodes.current = server
+            until("the client uses the leader", talks_to_leader)
 
 
 @unittest.skipUnless(is_wanted("typescript"), "not asked for")

@@ -1,8 +1,18 @@
-"""Client and worker for Punctual, a distributed job scheduler. `calls` has the types of all that is sent and answered."""
+"""Tasks, clients and workers for Punctual, a distributed job scheduler. `calls` has the types of requests and responses."""
 
-from .client import Client, Error, Refused, Unavailable, pages
-from .worker import GiveBack, Job, NotRetryable, RetryIn, Stopped, Worker
+from . import calls
+from .app import App, BatchError
+from .async_client import AsyncClient, async_pages
+from .client import Client, pages
+from .errors import Error, Refused, Unavailable
+from .handle import AsyncHandle, Handle, ResultUnavailable, TaskFailed
+from .job import GiveBack, Job, NotRetryable, RetryIn, Stopped, current_job
+from .submission import Submission
+from .task import AsyncTask, Enqueuer, Task
+from .worker import Worker
 
 __all__ = [
-    "Client", "Error", "GiveBack", "Job", "NotRetryable", "Refused", "RetryIn", "Stopped", "Unavailable", "Worker", "pages",
+    "App", "AsyncClient", "AsyncHandle", "AsyncTask", "BatchError", "Client", "Enqueuer", "Error", "GiveBack", "Handle",
+    "Job", "NotRetryable", "Refused", "ResultUnavailable", "RetryIn", "Stopped", "Submission", "Task", "TaskFailed",
+    "Unavailable", "Worker", "async_pages", "calls", "current_job", "pages",
 ]  # fmt: skip

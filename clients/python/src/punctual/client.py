@@ -1,97 +1,89 @@
-"""Sending calls: to which node, for how long, and when again.
-
-A call is repeated until it is answered or its time is over, which is safe: a POST carries an idempotency key, and every
-other call may come twice. 429 and 503 are kept waiting as `Retry-After` says.
-"""
+"""The blocking client."""
 
 from __future__ import annotations
 
-import contextlib
-import http.client
-import json
 import os
-import random
-import secrets
-import ssl
+import threading
 import time
+import weakref
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Callable, Optional, Union
-from urllib.parse import urlencode, urlsplit
+from typing import Any, Callable, Optional
 
+from . import _batching
+from ._batching import Item, Next
+from ._http import Pool
+from ._protocol import Backoff, Request, Settings, json_text
 from .calls import Calls, Problem
+from .errors import Error, Refused, Unavailable
 
-# A node closes a connection that nobody uses; one that is younger is still open.
-_IDLE_MAX = 10.0
-_BUSY = (429, 408, 502, 503, 504, 507)
+__all__ = ["Backoff", "Calls", "Client", "Error", "Problem", "Refused", "Unavailable", "json_text", "pages"]
 
-
-class Error(Exception):
-    """A call without the wanted answer."""
+_clients: weakref.WeakValueDictionary[int, Client] = weakref.WeakValueDictionary()
 
 
-class Refused(Error):
-    """The server says no; `problem` says why, and what to do."""
-
-    def __init__(self, status: int, problem: Problem) -> None:
-        super().__init__(f"{problem.get('code')}: {problem.get('detail') or problem.get('title')}")
-        self.status = status
-        self.problem = problem
-        self.code = problem.get("code", "")
-
-
-class Unavailable(Error):
-    """No node answered, or all were too busy. A write may have happened; the same call may be made again."""
-
-    def __init__(self, message: str, retry_after: float | None = None, elsewhere: bool = True) -> None:
-        super().__init__(message)
-        self.retry_after = retry_after
-        self.elsewhere = elsewhere
-
-
-class Backoff:
-    """Growing pauses: what the server asks for, else 100 ms doubling up to 10 s, of which a random half is jitter."""
+class _Queue:
+    """The submissions to one tenant that wait for a request in flight. The callers' threads take turns to send."""
 
     def __init__(self) -> None:
-        self.failures = 0
+        self._lock = threading.RLock()
+        self._waiting: deque[Item] = deque()
+        self._senders = 0
 
-    def next(self, asked: float | None = None) -> float:
-        grown: float = min(0.1 * 2 ** min(self.failures, 16), 10.0)
-        self.failures += 1
-        if asked is not None:
-            return min(asked * (1 + 0.1 * random.random()), 10.0)
-        return grown * (0.5 + 0.5 * random.random())
+    def enter(self, item: Item) -> list[Item] | None:
+        """Waits until the item has an outcome, or returns a batch that the caller must send and pass to `leave`."""
+        with self._lock:
+            if self._senders < _batching.IN_FLIGHT_MAX:
+                self._senders += 1
+                return [item]
+            item.outcome = None
+            item.waiter = waiter = threading.Lock()
+            waiter.acquire()
+            self._waiting.append(item)
+        try:
+            if not waiter.acquire(timeout=min(max(item.until - time.monotonic(), 0), threading.TIMEOUT_MAX)):
+                raise Unavailable("the submission timed out because the server did not respond")
+        except BaseException:
+            with self._lock:
+                if item.outcome is Next.SEND_BATCH:
+                    self.leave([], [])
+                elif item in self._waiting:
+                    self._waiting.remove(item)
+            raise
+        if item.outcome is not Next.SEND_BATCH:
+            return None
+        with self._lock:
+            self._waiting.appendleft(item)
+            return _batching.take(self._waiting)
+
+    def leave(self, others: Sequence[Item], outcomes: Sequence[Any]) -> None:
+        """Wakes the callers of a finished batch, and passes the turn to send to a waiting caller."""
+        with self._lock:
+            for item, outcome in zip(others, outcomes):
+                item.outcome = outcome
+                item.waiter.release()
+            if self._waiting:
+                successor = self._waiting.popleft()
+                successor.outcome = Next.SEND_BATCH
+                successor.waiter.release()
+            else:
+                self._senders -= 1
 
 
-class Client(Calls):
-    """A client of one cluster. Threads may share it.
+class Client(Settings, Calls):
+    """A client of one cluster. Threads may share it, and it may be used after a fork.
 
-    `server`: one URL or several, also separated by commas; any node takes any call (default: PUNCTUAL_SERVER, else
-    http://127.0.0.1:7070). `token`: proves who calls (default: PUNCTUAL_TOKEN). `timeout`: seconds for a call with its
-    repeats; a wait that the server is asked for comes on top. `ssl_context`: for https (default: one that trusts
-    PUNCTUAL_CA_FILE, else whom the system trusts).
+    `server`: one URL or several, as a list or separated by commas (default: PUNCTUAL_SERVER, else http://127.0.0.1:7070).
+    `token`: the API token (default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN).
+    `timeout`: seconds for a request including retries, plus any `wait_ms`.
+    `ssl_context`: for https (default: trust PUNCTUAL_CA_FILE, else the system's authorities).
+    `batching`: combine concurrent `submit_execution` calls into batch requests.
     """
 
-    def __init__(
-        self,
-        server: Union[str, Sequence[str], None] = None,
-        *,
-        token: Optional[str] = None,
-        timeout: float = 30.0,
-        ssl_context: Optional[ssl.SSLContext] = None,
-    ) -> None:
-        named = server or os.environ.get("PUNCTUAL_SERVER") or "http://127.0.0.1:7070"
-        listed = named.split(",") if isinstance(named, str) else named
-        self.servers = [_base_url(url.strip()) for url in listed if url.strip()]
-        if not self.servers:
-            raise ValueError("no server given; write http://host:port")
-        self.timeout = timeout
-        self._token = token or os.environ.get("PUNCTUAL_TOKEN")
-        is_secured = any(url.startswith("https") for url in self.servers)
-        if is_secured and ssl_context is None:
-            ssl_context = ssl.create_default_context(cafile=os.environ.get("PUNCTUAL_CA_FILE"))
-        self._ssl = ssl_context
-        self._at = 0
-        self._idle: dict[str, list[tuple[float, http.client.HTTPConnection]]] = {u: [] for u in self.servers}
+    def _reset(self) -> None:
+        self._pools = {url: Pool(url, self._ssl) for url in self.servers}
+        self._queues: dict[str, _Queue] = {}
+        _clients[id(self)] = self
 
     def call(
         self,
@@ -102,113 +94,95 @@ class Client(Calls):
         headers: Optional[Mapping[str, Optional[str]]] = None,
         once_within: Optional[float] = None,
     ) -> Any:
-        """Makes a call and returns its answer. `once_within`: try it once, for at most so many seconds."""
-        asked = {name: _text(value) for name, value in (query or {}).items() if value is not None}
-        target = f"{path}?{urlencode(asked)}" if asked else path
-        sent = {name: value for name, value in (headers or {}).items() if value is not None}
-        if (revision := sent.get("If-Match", "*")) != "*":
-            sent["If-Match"] = f'"{revision}"'
-        if method == "POST" and not path.startswith("/v1/leases:"):
-            sent.setdefault("Idempotency-Key", secrets.token_hex(16))
-        content = None if body is None else json_text(body)
-        wait_ms = body.get("wait_ms") if isinstance(body, dict) else asked.get("wait_ms")
-        wait = float(wait_ms or 0) / 1000
-        until = time.monotonic() + wait + (once_within or self.timeout)
-        backoff, failed = Backoff(), 0
+        """Sends a request and returns the response's JSON. `once_within`: try once, for at most this many seconds."""
+        if method == "POST" and once_within is None and (item := _batching.item_for(self, path, body, query, headers)):
+            return self._submit(path, item)
+        return self._send(self._request(method, path, body, query, headers, once_within))
+
+    def close(self) -> None:
+        """Closes the idle connections. The client remains usable."""
+        for pool in list(self._pools.values()):
+            pool.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _send(self, request: Request) -> Any:
         while True:
-            at = self._at
-            limit = min(until - time.monotonic(), wait + 10.0)
             try:
-                return self._try(self.servers[at], method, target, content, sent, max(limit, 0.01))
+                return self._try(request)
             except Unavailable as error:
-                if error.elsewhere:
-                    failed += 1
-                    # Unless another thread has moved on already.
-                    if self._at == at:
-                        self._at = (at + 1) % len(self.servers)
-                if once_within is not None:
-                    raise
-                # When all have failed, it is time for a pause.
-                pause = 0.0
-                if not error.elsewhere or failed >= len(self.servers):
-                    failed, pause = 0, backoff.next(error.retry_after)
-                if time.monotonic() + pause >= until:
-                    raise
-                time.sleep(pause)
+                time.sleep(request.pause_after(error))
 
-    def _try(
-        self, server: str, method: str, target: str, content: bytes | None, headers: dict[str, str], limit: float
-    ) -> Any:
-        headers = {"Accept": "application/json", "User-Agent": "punctual-python", **headers}
-        if content is not None:
-            headers["Content-Type"] = "application/json"
-        if self._token:
-            headers["Authorization"] = f"Bearer {self._token}"
+    def _try(self, request: Request) -> Any:
+        server = self._nodes.current
+        pool = self._pools.get(server) or self._pools.setdefault(server, Pool(server, self._ssl))
         try:
-            status, answered, text = self._exchange(server, method, target, content, headers, limit)
-        except (OSError, http.client.HTTPException) as error:
-            raise Unavailable(f"{server}: {error or type(error).__name__}") from error
-        value: Any = None
-        with contextlib.suppress(ValueError):
-            value = json.loads(text) if text.strip() else None
-        if status < 400:
-            return value
-        is_problem = isinstance(value, dict) and "code" in value
-        problem: Problem = value if is_problem else _not_punctual(server, text)
-        # The first sending of the same key is still at work: its answer will be there in a moment.
-        if status in _BUSY or problem["code"] == "idempotency_in_progress":
-            # A change of leader is over long before the one second that is the least a header can say.
-            is_brief = problem["code"] in ("stopping", "no_leader", "outcome_unknown")
-            after = None if is_brief else _seconds(answered.get("Retry-After"))
-            # Too much load is the leader's: another way in does not help.
-            raise Unavailable(f"{server}: {status} {problem.get('detail')}", after, elsewhere=status in _BUSY[1:])
-        raise Refused(status, problem)
+            response = pool.exchange(request.line, request.rest, request.timeout())
+        except OSError as error:
+            raise request.unreachable(server, error) from error
+        return request.result(server, response)
 
-    def _exchange(
-        self, server: str, method: str, target: str, content: bytes | None, headers: dict[str, str], limit: float
-    ) -> tuple[int, http.client.HTTPMessage, bytes]:
-        idle = self._idle[server]
-        while True:
-            connection, is_reused = self._connection(server, limit)
-            try:
-                connection.request(method, target, content, headers)
-                response = connection.getresponse()
-                text = response.read()
-            except (ConnectionError, http.client.BadStatusLine):
-                connection.close()
-                # The node may have closed it in the same moment.
-                if is_reused:
-                    continue
-                raise
-            except BaseException:
-                connection.close()
-                raise
-            if response.will_close:
-                connection.close()
+    def _submit(self, path: str, item: Item) -> Any:
+        queue = self._queues.get(path) or self._queues.setdefault(path, _Queue())
+        outcome: Any = Next.QUEUE_AGAIN
+        while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self):
+            batch = queue.enter(item)
+            if batch is None:
+                outcome = item.outcome
+            elif len(batch) == 1:
+                return self._submit_lone(queue, path, item)
             else:
-                idle.append((time.monotonic(), connection))
-            return response.status, response.headers, text
+                # These stand if this thread is interrupted.
+                outcomes: list[Any] = [Next.QUEUE_AGAIN] * len(batch)
+                try:
+                    outcomes = self._send_batch(path, batch)
+                finally:
+                    queue.leave(batch[1:], outcomes[1:])
+                outcome = outcomes[0]
+        if isinstance(outcome, Next):
+            return self._send(_batching.single_request(self, path, item))
+        if isinstance(outcome, Error):
+            raise outcome
+        return outcome
 
-    def _connection(self, server: str, limit: float) -> tuple[http.client.HTTPConnection, bool]:
-        idle = self._idle[server]
-        while idle:
-            try:
-                since, connection = idle.pop()
-            except IndexError:  # another thread took it
-                break
-            if connection.sock is not None and time.monotonic() - since < _IDLE_MAX:
-                connection.sock.settimeout(limit)
-                return connection, True
-            connection.close()
-        url = urlsplit(server)
-        assert url.hostname is not None
-        if url.scheme == "https":
-            return http.client.HTTPSConnection(url.hostname, url.port, timeout=limit, context=self._ssl), False
-        return http.client.HTTPConnection(url.hostname, url.port, timeout=limit), False
+    def _submit_lone(self, queue: _Queue, path: str, item: Item) -> Any:
+        # Only the first try takes a turn: a submission that a quota holds back must not block the others.
+        try:
+            request = _batching.single_request(self, path, item)
+            return self._try(request)
+        except Unavailable as error:
+            pause = request.pause_after(error)
+        finally:
+            queue.leave([], [])
+        time.sleep(pause)
+        return self._send(request)
+
+    def _submit_all(self, path: str, items: Sequence[Item], traceparent: str | None) -> list[Any]:
+        """Submits the items in batches and returns their outcomes. Those that are a `Next` must be submitted alone."""
+        waiting = deque(items)
+        outcomes: list[Any] = []
+        while batch := _batching.take(waiting):
+            for item in batch:
+                item.until = time.monotonic() + self.timeout
+            is_supported = _batching.is_supported(self)
+            outcomes += self._send_batch(path, batch, traceparent) if is_supported else [Next.SEND_ALONE] * len(batch)
+            if isinstance(outcomes[-1], Unavailable):
+                return outcomes + [outcomes[-1]] * len(waiting)
+        return outcomes
+
+    def _send_batch(self, path: str, batch: Sequence[Item], traceparent: str | None = None) -> list[Any]:
+        try:
+            return _batching.outcomes(batch, self._send(_batching.batch_request(self, path, batch, traceparent)))
+        except (Refused, Unavailable) as error:
+            return _batching.outcomes_of_failure(self, batch, error)
 
 
 def pages(list_call: Callable[..., Any], *args: Any, **filters: Any) -> Iterator[Any]:
-    """Every item of a list, page by page: `pages(client.list_executions, "default", state="running")`."""
+    """Iterates over every item of a list: `pages(client.list_executions, "default", state="leased")`."""
     cursor = None
     while True:
         page = list_call(*args, cursor=cursor, **filters)
@@ -218,31 +192,11 @@ def pages(list_call: Callable[..., Any], *args: Any, **filters: Any) -> Iterator
             return
 
 
-def json_text(value: Any) -> bytes:
-    """As it is sent; raises for what is no JSON."""
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+def _reset_after_fork() -> None:
+    # A child that shared its parent's connections could read the parent's responses.
+    for client in list(_clients.values()):
+        client._reset()
 
 
-def _base_url(text: str) -> str:
-    url = text.rstrip("/") if "://" in text else f"http://{text.rstrip('/')}"
-    parts = urlsplit(url)
-    if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or "@" in url:
-        raise ValueError(f"{text!r} is not the address of a server; write http://host:port or https://host:port")
-    return url
-
-
-def _text(value: Any) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def _seconds(text: str | None) -> float | None:
-    try:
-        return float(text) if text else None
-    except ValueError:
-        return None
-
-
-def _not_punctual(server: str, text: bytes) -> Problem:
-    shown = text.decode(errors="replace").strip()[:200]
-    detail = f"{server} sent no problem document; is it a Punctual server? {shown}"
-    return {"code": "not_punctual", "detail": detail}  # type: ignore[typeddict-item]
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_reset_after_fork)

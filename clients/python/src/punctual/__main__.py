@@ -1,0 +1,8 @@
+"""The entry point of `python -m punctual`."""
+
+import sys
+
+from ._cli import main
+
+if __name__ == "__main__":
+    sys.exit(main())

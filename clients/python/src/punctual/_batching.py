@@ -1,0 +1,141 @@
+"""Combines concurrent submissions into batch requests.
+
+There is no timer. A submission is sent at once unless `IN_FLIGHT_MAX` requests are in flight, and those that had to wait
+travel together. Each has its own idempotency key, so it can be retried alone or in another batch without running twice.
+This module decides what to send and what a response means; `client` and `async_client` do the waiting.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections import deque
+from collections.abc import Mapping, Sequence
+from enum import Enum
+from time import monotonic
+from typing import Any
+
+from ._protocol import Request, Settings, json_text
+from .errors import Refused, Unavailable
+
+IN_FLIGHT_MAX = 2
+_ITEMS_MAX = 1_000
+_BYTES_MAX = 1 << 20
+_OLD_SERVER_SECONDS = 60.0
+_is_submit_path = re.compile(r"/v1/tenants/[^/?]+/executions").fullmatch
+# Other keys might be read differently in a header and in a body.
+_is_plain_key = re.compile(r"[!#-~]{1,256}").fullmatch
+
+
+class Next(Enum):
+    """The outcome of an item that has no result yet."""
+
+    SEND_ALONE = 1
+    QUEUE_AGAIN = 2
+    #: Blocking client only: this item's thread sends the next batch.
+    SEND_BATCH = 3
+
+
+class Item:
+    """One submission. Its outcome is a response body, an `Error` or a `Next`."""
+
+    __slots__ = ("content", "is_minimal", "key", "outcome", "until", "waiter")
+
+    def __init__(self, body: Any, key: str | None, is_minimal: bool, until: float) -> None:
+        self.content = json_text(body)
+        self.key = key
+        self.is_minimal = is_minimal
+        self.until = until
+        self.outcome: Any = None
+        self.waiter: Any = None
+
+
+def item_for(
+    client: Settings, path: str, body: Any, query: Mapping[str, Any] | None, headers: Mapping[str, str | None] | None
+) -> Item | None:
+    """The item for a POST, or None if a batch cannot express that request."""
+    if not (client._batching and isinstance(body, dict) and _is_submit_path(path)):
+        return None
+    if query and any(value is not None for value in query.values()):
+        return None
+    key, is_minimal = None, False
+    for name, value in (headers or {}).items():
+        if value is None:
+            continue
+        if name == "Idempotency-Key" and _is_plain_key(value):
+            key = value
+        elif name == "Prefer" and value == "return=minimal":
+            is_minimal = True
+        else:
+            return None
+    return Item(body, key, is_minimal, monotonic() + client.timeout)
+
+
+def is_supported(client: Settings) -> bool:
+    return client._singly_until <= monotonic()
+
+
+def take(queue: deque[Item]) -> list[Item]:
+    """Removes the next batch from the front of the queue."""
+    batch: list[Item] = []
+    size = 0
+    while queue and len(batch) < _ITEMS_MAX and (not batch or size + len(queue[0].content) <= _BYTES_MAX):
+        batch.append(queue.popleft())
+        size += len(batch[-1].content)
+    return batch
+
+
+def single_request(client: Settings, path: str, item: Item) -> Request:
+    item.key = item.key or secrets.token_hex(16)
+    headers = {"Idempotency-Key": item.key}
+    if item.is_minimal:
+        headers["Prefer"] = "return=minimal"
+    request = Request(client, "POST", path, item.content, headers)
+    request.until = item.until
+    return request
+
+
+def batch_request(client: Settings, path: str, batch: Sequence[Item], traceparent: str | None = None) -> Request:
+    # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
+    prefix = secrets.token_hex(16)
+    for number, item in enumerate(batch):
+        item.key = item.key or f"{prefix}{number}"
+    keys = json_text([item.key for item in batch])
+    content = b'{"items":[%b],"idempotency_keys":%b}' % (b",".join([item.content for item in batch]), keys)
+    headers = {} if all(item.is_minimal for item in batch) else {"Prefer": "return=representation"}
+    if traceparent:
+        headers["traceparent"] = traceparent
+    request = Request(client, "POST", f"{path}:batch", content, headers)
+    request.until = min(item.until for item in batch)
+    return request
+
+
+def outcomes(batch: Sequence[Item], response: Any) -> list[Any]:
+    results = response["items"]
+    if not isinstance(results, list) or len(results) != len(batch):
+        return [Next.SEND_ALONE] * len(batch)
+    return [_outcome(item, result) for item, result in zip(batch, results)]
+
+
+def _outcome(item: Item, result: Any) -> Any:
+    status, problem = result["result"]["status"], result["result"].get("problem")
+    if status < 300:
+        return {"execution_id": result["execution_id"]} if item.is_minimal else result.get("execution") or Next.SEND_ALONE
+    if status == 409 and problem and problem.get("code") != "idempotency_in_progress":
+        return Refused(status, problem)
+    # Sent alone, the item gets its own Retry-After, or an error that points into its own body.
+    return Next.SEND_ALONE
+
+
+def outcomes_of_failure(client: Settings, batch: Sequence[Item], error: Refused | Unavailable) -> list[Any]:
+    if isinstance(error, Refused):
+        if any(place.get("pointer") == "/idempotency_keys" for place in error.problem.get("errors") or ()):
+            client._singly_until = monotonic() + _OLD_SERVER_SECONDS
+        # One malformed item rejects the whole batch.
+        return [Next.SEND_ALONE] * len(batch)
+    # The batch ran out of time for its oldest item. Items with clearly more time left keep trying.
+    expired = max(min(item.until for item in batch), monotonic()) + client.timeout / 10
+    return [
+        Unavailable(str(error), error.retry_after, error.elsewhere) if item.until <= expired else Next.QUEUE_AGAIN
+        for item in batch
+    ]

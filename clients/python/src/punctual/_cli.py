@@ -1,0 +1,147 @@
+"""The commands of `python -m punctual`: worker, sync and relay."""
+
+from __future__ import annotations
+
+import argparse
+import functools
+import importlib
+import logging
+import os
+import signal
+import sys
+from collections.abc import Sequence
+
+from . import outbox
+from ._processes import ProcessRunner
+from ._runner import Handlers
+from .app import App
+from .errors import Error
+
+
+class _UsageError(Exception):
+    pass
+
+
+def main(words: Sequence[str] | None = None) -> int:
+    arguments = _parser().parse_args(words)
+    try:
+        arguments.command(arguments)
+    except (_UsageError, Error) as error:
+        sys.stderr.write(f"error: {error}\n")
+        return 1 if isinstance(error, Error) else 2
+    return 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    environment = "The server is set by PUNCTUAL_SERVER, PUNCTUAL_TOKEN or PUNCTUAL_TOKEN_FILE, and PUNCTUAL_CA_FILE."
+    parser = argparse.ArgumentParser(prog="python -m punctual", epilog=environment)
+    commands = parser.add_subparsers(required=True, metavar="COMMAND")
+    worker = commands.add_parser("worker", help="run an app's tasks until SIGTERM", epilog=environment)
+    sync = commands.add_parser("sync", help="write an app's periodic tasks to the server", epilog=environment)
+    relay = commands.add_parser("relay", help="submit the rows of a PostgreSQL outbox until SIGTERM", epilog=environment)
+    for command, run in ((worker, _worker), (sync, _sync), (relay, _relay)):
+        command.set_defaults(command=run)
+        command.add_argument("--log-level", default="INFO", type=str.upper, choices=["DEBUG", "INFO", "WARNING", "ERROR"])
+    for command in (worker, sync):
+        command.add_argument("app", metavar="MODULE:APP", help="where the App is, such as shop.tasks:app")
+
+    add = worker.add_argument
+    add("--queue", action="append", help="a queue to serve; may be repeated (default: all that the tasks name)")
+    size = worker.add_mutually_exclusive_group().add_argument
+    size("--slots", type=_positive, default=10, metavar="N", help="jobs at a time in this process (default: 10)")
+    size("--processes", type=_positive, metavar="N", help="run jobs in N child processes, and kill those that do not stop")
+    add("--lease", type=float, default=30.0, metavar="SECONDS", help="how soon a dead worker's jobs move on (default: 30)")
+    add("--stop-grace", type=float, default=5.0, metavar="SECONDS", help="time that a job gets to stop (default: 5)")
+    add("--prefetch", type=int, metavar="N", help="the most short jobs to claim ahead; 0 turns prefetch off")
+    add("--label", action="append", type=_label, default=[], metavar="NAME=VALUE", help="matched against `requires`")
+    add("--no-sync", action="store_true", help="do not write the periodic tasks to the server")
+
+    sync.add_argument("--prune", action="store_true", help="delete this app's schedules that are no longer in the code")
+    sync.add_argument("--force", action="store_true", help="also overwrite newer definitions and others' schedules")
+
+    relay.add_argument("database", nargs="?", default="", help="a connection string (default: the PG* variables)")
+    relay.add_argument("--table", default=outbox.TABLE, help=f"the outbox table (default: {outbox.TABLE})")
+    return parser
+
+
+def _positive(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number of 1 or more")
+    return int(text)
+
+
+def _label(text: str) -> tuple[str, str]:
+    name, equals, value = text.partition("=")
+    if not name or not equals:
+        raise argparse.ArgumentTypeError(f"{text!r} is not NAME=VALUE")
+    return name, value
+
+
+def _configure_logging(level: str) -> None:
+    """Does nothing if the app has configured logging."""
+    logging.basicConfig(level=level, format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+
+
+def _load(target: str, log_level: str) -> App:
+    name, _, attribute = target.partition(":")
+    if not all(part.isidentifier() for part in name.split(".")) or name.endswith(".py"):
+        raise _UsageError(f"{target!r} is not MODULE:APP; for shop/tasks.py write shop.tasks:app")
+    if os.getcwd() not in sys.path:
+        sys.path.insert(0, os.getcwd())
+    try:
+        module = importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        if not f"{name}.".startswith(f"{error.name}."):
+            raise
+        raise _UsageError(f"cannot find the module {name} from {os.getcwd()}") from error
+    app = getattr(module, attribute or "app", None)
+    if not isinstance(app, App):
+        raise _UsageError(f"the module {name} has no punctual.App named {attribute or 'app'}")
+    _configure_logging(log_level)
+    return app
+
+
+def _load_handlers(target: str, log_level: str) -> Handlers:
+    return _load(target, log_level)._handlers
+
+
+def _worker(arguments: argparse.Namespace) -> None:
+    app = _load(arguments.app, arguments.log_level)
+    try:
+        worker = app.worker(
+            arguments.queue,
+            slots=arguments.processes or arguments.slots,
+            lease=arguments.lease,
+            labels=dict(arguments.label),
+            stop_grace=arguments.stop_grace,
+            prefetch=arguments.prefetch,
+            sync=not arguments.no_sync,
+        )
+    except ValueError as error:
+        raise _UsageError(error) from error
+    if arguments.processes:
+        load = functools.partial(_load_handlers, arguments.app, arguments.log_level)
+        worker._runner = ProcessRunner(load, arguments.processes, arguments.stop_grace, worker._crash)
+    worker.run()
+
+
+def _sync(arguments: argparse.Namespace) -> None:
+    app = _load(arguments.app, arguments.log_level)
+    try:
+        outcomes = app.sync_schedules(prune=arguments.prune, force=arguments.force)
+    except ValueError as error:
+        raise _UsageError(error) from error
+    for name, outcome in outcomes.items():
+        note = " (another definition replaced this one within the last hour; use --force)" if outcome == "deferred" else ""
+        sys.stdout.write(f"{outcome} {name}{note}\n")
+
+
+def _relay(arguments: argparse.Namespace) -> None:
+    _configure_logging(arguments.log_level)
+    try:
+        relay = outbox.Relay(arguments.database, table=arguments.table)
+    except (ImportError, ValueError) as error:
+        raise _UsageError(error) from error
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: relay.stop())
+    relay.run()

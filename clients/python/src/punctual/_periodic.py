@@ -1,0 +1,127 @@
+"""Synchronises an app's periodic tasks with the server's schedules.
+
+Labels on a schedule name its app, a hash of its definition, and the hashes that this definition replaced. During a rolling
+deploy, an old replica finds its own hash among the replaced ones and leaves the schedule alone. That protection ends after
+`ROLLOUT_SECONDS`, and workers check again regularly, so after a rollback the code that is still running wins.
+Writes are conditional on the revision that was read. The server keeps a pause across writes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import threading
+import time
+from collections.abc import Mapping
+from typing import Any, Callable, cast
+
+from .calls import Schedule
+from .client import Backoff, Client, pages
+from .errors import Error, Refused, Unavailable
+from .job import _instant
+
+log = logging.getLogger("punctual")
+
+APP_LABEL, HASH_LABEL, REPLACED_LABEL = "punctual.app", "punctual.definition", "punctual.replaced"
+ROLLOUT_SECONDS = 3_600.0
+_RECHECK_SECONDS = 300.0
+_REPLACED_MAX = 8
+_CONFLICTS_MAX = 20
+
+
+class Schedules:
+    """The schedules of one app, by id."""
+
+    def __init__(self, client: Client, tenant: str, app: str, declared: Mapping[str, dict[str, Any]]) -> None:
+        self._client, self._tenant, self._app, self._declared = client, tenant, app, declared
+
+    def sync(self, force: bool = False, is_recheck: bool = False) -> dict[str, str]:
+        """Returns "created", "updated", "unchanged" or "deferred" for each schedule.
+
+        A recheck only replaces another version's definition. It does not undo an operator's edit or deletion.
+        """
+        return {name: self._sync_one(name, force, is_recheck) for name in self._declared}
+
+    def prune(self) -> dict[str, str]:
+        """Deletes this app's schedules that it no longer declares."""
+        deleted = {}
+        for schedule in list(pages(self._client.list_schedules, self._tenant, prefix=f"{self._app}.")):
+            name = schedule["schedule_id"]
+            if name not in self._declared and (schedule.get("labels") or {}).get(APP_LABEL) == self._app:
+                try:
+                    self._client.delete_schedule(self._tenant, name, if_match=schedule["revision"])
+                except Refused as error:
+                    if error.status != 404:
+                        raise
+                deleted[name] = "deleted"
+        return deleted
+
+    def keep_in_sync(self, over: threading.Event, give_up: Callable[[Error], None]) -> None:
+        """A worker's loop. It waits for an unavailable server, and calls `give_up` if the first sync is rejected."""
+        backoff, is_recheck, pause = Backoff(), False, 0.0
+        while not over.wait(pause):
+            try:
+                for name, outcome in self.sync(is_recheck=is_recheck).items():
+                    log.log(logging.DEBUG if outcome == "unchanged" else logging.INFO, "schedule %s: %s", name, outcome)
+                is_recheck, pause = True, _RECHECK_SECONDS
+            except Unavailable as error:
+                pause = backoff.next(error.retry_after)
+                log.warning("cannot synchronise the periodic tasks; trying again in %.1f s: %s", pause, error)
+            except Error as error:
+                log.error("cannot synchronise the periodic tasks (sync=False or --no-sync skips this): %s", error)
+                if not is_recheck:
+                    return give_up(error)
+                pause = _RECHECK_SECONDS
+
+    def _sync_one(self, name: str, force: bool, is_recheck: bool) -> str:
+        for _ in range(_CONFLICTS_MAX):
+            try:
+                return self._try_sync(name, force, is_recheck)
+            except Refused as error:
+                # 412: another replica wrote first.
+                if error.status != 412:
+                    error.args = (f"schedule {name}: {error}",)
+                    raise
+        raise Unavailable(f"schedule {name} keeps being changed by others", elsewhere=False)
+
+    def _try_sync(self, name: str, force: bool, is_recheck: bool) -> str:
+        declared = self._declared[name]
+        mine = hashlib.sha256(json.dumps(declared, sort_keys=True).encode()).hexdigest()[:12]
+        labels = {**declared.get("labels", {}), APP_LABEL: self._app, HASH_LABEL: mine}
+        body = cast(Schedule, {**declared, "labels": labels})
+        current = self._read(name)
+        if current is None:
+            if is_recheck:
+                return "unchanged"
+            self._client.put_schedule(self._tenant, name, body, if_none_match="*")
+            return "created"
+        found = current.get("labels") or {}
+        if found.get(APP_LABEL) != self._app and not force:
+            raise Error(f"schedule {name} was not created by this app; rename the task, or take it over with sync --force")
+        theirs, replaced = found.get(HASH_LABEL), found.get(REPLACED_LABEL, "").split()
+        if theirs == mine and is_recheck:
+            return "unchanged"
+        if theirs != mine:
+            if mine in replaced and not force and _age(current) < ROLLOUT_SECONDS:
+                return "deferred"
+            replaced = [one for one in (theirs, *replaced) if one and one != mine][:_REPLACED_MAX]
+        if replaced:
+            labels[REPLACED_LABEL] = " ".join(replaced)
+        written = self._client.put_schedule(self._tenant, name, body, if_match=current["revision"])
+        return "unchanged" if written["revision"] == current["revision"] else "updated"
+
+    def _read(self, name: str) -> Schedule | None:
+        try:
+            return self._client.get_schedule(self._tenant, name)
+        except Refused as error:
+            if error.code != "schedule_not_found":
+                raise
+            return None
+
+
+def _age(schedule: Schedule) -> float:
+    """Seconds since the definition changed."""
+    status = schedule["status"]
+    changed = status and status["updated_at"]
+    return time.time() - _instant(changed).timestamp() if changed else 0.0

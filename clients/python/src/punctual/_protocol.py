@@ -1,0 +1,252 @@
+"""What the blocking and the asyncio client share: encoding requests, judging responses, choosing nodes and retrying.
+
+Nothing here does I/O. Retries are safe because a POST carries an idempotency key and every other method is idempotent.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+import secrets
+import ssl
+from collections.abc import Mapping, Sequence
+from time import monotonic
+from typing import Any, Optional, Union, cast
+from urllib.parse import urlencode
+
+from . import _settings
+from ._http import Response
+from .calls import Problem
+from .errors import Refused, Unavailable
+
+_RETRIED = (429, 408, 502, 503, 504, 507)
+_TRY_SECONDS_MAX = 10.0
+# A field that Punctual's response to a POST always has, by the end of the path. A proxy's own `200 {}` lacks it.
+_EXPECTED_FIELD = {
+    "executions": "execution_id",
+    "executions:batch": "items",
+    "schedules": "rule",
+    "schedules:batch": "items",
+    "leases:claim": "leases",
+    "leases:renew": "results",
+    "leases:report": "results",
+}
+_encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode
+_is_target = re.compile(r"[!-~]+").fullmatch
+_breaks_header = re.compile(r"[\r\n\0]").search
+
+
+def json_text(value: Any) -> bytes:
+    """Encodes a request body. Raises `TypeError` or `ValueError` if the value is not JSON."""
+    return _encode(value).encode()
+
+
+class Backoff:
+    """Growing pauses: what the server asks for, else 100 ms doubling up to 10 s, of which a random half is jitter."""
+
+    def __init__(self) -> None:
+        self.failures = 0
+
+    def next(self, asked: float | None = None) -> float:
+        grown: float = min(0.1 * 2 ** min(self.failures, 16), 10.0)
+        self.failures += 1
+        if asked is not None:
+            return min(max(asked * (1 + 0.1 * random.random()), 0.05), 10.0)
+        return grown * (0.5 + 0.5 * random.random())
+
+
+class Nodes:
+    """Chooses the node for the next request: the leader if it is listed and reachable, else any node that responds.
+
+    Only listed servers are contacted. The address that a leader advertises may bypass a proxy or belong to another network.
+    Threads share this without a lock, because a lost update costs only one forwarded request.
+    """
+
+    now = staticmethod(monotonic)
+
+    def __init__(self, servers: list[str]) -> None:
+        self.servers = servers
+        self.current = servers[0]
+        #: Whether the latest request failed.
+        self.is_failing = False
+        # For a server that failed: until when it is avoided, and for how long.
+        self._avoided: dict[str, tuple[float, float]] = {}
+        # For a leader that is not listed under its advertised URL: the servers that forwarded to it.
+        self._search: tuple[str, set[str]] = ("", set())
+
+    def responded(self, server: str, leader: str | None) -> None:
+        """`leader` is the X-Leader header, which a node adds when it forwarded the request."""
+        self.is_failing = False
+        self._avoided.pop(server, None)
+        if leader is None or server != self.current:
+            return
+        leader = leader.rstrip("/")
+        if self._search[0] != leader:
+            self._search = (leader, set())
+        followers = self._search[1]
+        followers.add(server)
+        candidates = [leader] if leader in self.servers else [url for url in self.servers if url not in followers]
+        now = self.now()
+        self.current = next((url for url in candidates if self._avoided.get(url, (0.0, 0.0))[0] <= now), server)
+
+    def failed(self, server: str) -> None:
+        self.is_failing = True
+        now = self.now()
+        until, seconds = self._avoided.get(server, (0.0, 2.5))
+        if until <= now:
+            seconds = min(seconds * 2, 600.0)
+            self._avoided[server] = (now + seconds, seconds)
+        # Unless another thread has moved on already.
+        if self.current == server:
+            at = self.servers.index(server) if server in self.servers else -1
+            self.current = self.servers[(at + 1) % len(self.servers)]
+
+
+class Request:
+    """One request, with the state of its retries."""
+
+    def __init__(self, client: Settings, method: str, target: str, content: bytes | None, headers: Mapping[str, str]):
+        if not _is_target(target) or not method.isalpha():
+            raise ValueError(f"invalid request line {method!r} {target!r}; percent-encode the path")
+        self._nodes = client._nodes
+        self._method, self._path = method, target.partition("?")[0]
+        self.line = f"{method} {target} HTTP/1.1\r\n".encode()
+        fields = {"Accept": "application/json", "User-Agent": "punctual-python", **headers}
+        if content is not None:
+            fields["Content-Type"] = "application/json"
+        if content is not None or method in ("POST", "PUT", "PATCH"):
+            fields["Content-Length"] = str(len(content or b""))
+        if client._token:
+            fields["Authorization"] = f"Bearer {client._token}"
+        lines = [f"{name}: {value}" for name, value in fields.items()]
+        if _breaks_header("".join(lines)):
+            raise ValueError("a request header contains a line break")
+        self.rest = "\r\n".join([*lines, "\r\n"]).encode("latin-1") + (content or b"")
+        #: Seconds that the server was asked to wait.
+        self.wait = 0.0
+        self.until = monotonic() + client.timeout
+        self.is_retried = True
+        self._backoff = Backoff()
+        self._failed_nodes = 0
+
+    def timeout(self) -> float:
+        """Seconds for the next try."""
+        return max(min(self.until - monotonic(), self.wait + _TRY_SECONDS_MAX), 0.01)
+
+    def unreachable(self, server: str, error: OSError) -> Unavailable:
+        self._nodes.failed(server)
+        return Unavailable(f"{server}: {str(error) or type(error).__name__}")
+
+    def result(self, server: str, response: Response) -> Any:
+        """The JSON of a successful response. Raises `Unavailable` if another try may succeed, else `Refused`."""
+        status = response.status
+        try:
+            value = json.loads(response.body)
+        except (ValueError, RecursionError):
+            value = None
+        if status < 300 and self._is_expected(status, value):
+            self._nodes.responded(server, response.headers.get("x-leader"))
+            return value
+        is_problem = status >= 400 and isinstance(value, dict) and "code" in value
+        problem: Problem = value if is_problem else _not_punctual(server, response)
+        # `idempotency_in_progress`: an earlier try with this key is still running, and its result will be there soon.
+        if status not in _RETRIED and problem["code"] != "idempotency_in_progress":
+            raise Refused(status, problem)
+        # A leader election ends long before one second, the shortest time that Retry-After can express.
+        is_brief = problem["code"] in ("stopping", "no_leader", "outcome_unknown")
+        after = None if is_brief else _seconds(response.headers.get("retry-after"))
+        # 429 comes from the leader, so another node would not help.
+        elsewhere = status in _RETRIED[1:]
+        if elsewhere:
+            self._nodes.failed(server)
+        raise Unavailable(f"{server}: {status} {problem.get('detail')}", after, elsewhere)
+
+    def pause_after(self, error: Unavailable) -> float:
+        """Seconds to wait before the next try. Raises the error if there is no next try."""
+        self._failed_nodes += error.elsewhere
+        pause = 0.0
+        if not error.elsewhere or self._failed_nodes >= len(self._nodes.servers):
+            self._failed_nodes, pause = 0, self._backoff.next(error.retry_after)
+        if not self.is_retried or monotonic() + pause >= self.until:
+            raise error
+        return pause
+
+    def _is_expected(self, status: int, value: Any) -> bool:
+        if self._method in ("GET", "HEAD") and not self._path.startswith("/v1/"):
+            return True  # health checks and metrics are not JSON
+        parent, _, last = self._path.rpartition("/")
+        field = _EXPECTED_FIELD.get(last) if self._method == "POST" else None
+        if self._method == "PUT" and parent.endswith("/schedules"):
+            field = "rule"
+        if field:
+            return isinstance(value, dict) and field in value
+        return status == 204 or isinstance(value, (dict, list))
+
+
+class Settings:
+    """The constructor and request encoding of both clients."""
+
+    def __init__(
+        self,
+        server: Union[str, Sequence[str], None] = None,
+        *,
+        token: Optional[str] = None,
+        timeout: float = 30.0,
+        ssl_context: Optional[ssl.SSLContext] = None,
+        batching: bool = True,
+    ) -> None:
+        self.servers = _settings.servers(server)
+        self.timeout = timeout
+        self._token = _settings.token(token)
+        self._ssl = _settings.tls(self.servers, ssl_context)
+        self._nodes = Nodes(self.servers)
+        self._batching = batching
+        # Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
+        self._singly_until = 0.0
+        self._reset()
+
+    def _reset(self) -> None:
+        """Creates the connection state."""
+
+    def _request(
+        self,
+        method: str,
+        path: str,
+        body: Any,
+        query: Mapping[str, Any] | None,
+        headers: Mapping[str, str | None] | None,
+        once_within: float | None,
+    ) -> Request:
+        asked = {name: _text(value) for name, value in (query or {}).items() if value is not None}
+        sent = {name: value for name, value in (headers or {}).items() if value is not None}
+        if (revision := sent.get("If-Match", "*")) != "*":
+            sent["If-Match"] = f'"{revision}"'
+        # A claim is repeated under its `request_id`, and the server rejects a key there.
+        if method == "POST" and not path.startswith("/v1/leases:") and not path.endswith("/leases:claim"):
+            sent.setdefault("Idempotency-Key", secrets.token_hex(16))
+        target = f"{path}?{urlencode(asked)}" if asked else path
+        request = Request(self, method, target, None if body is None else json_text(body), sent)
+        wait_ms = body.get("wait_ms") if isinstance(body, dict) else asked.get("wait_ms")
+        request.wait = float(wait_ms or 0) / 1000
+        request.until = monotonic() + request.wait + (once_within or self.timeout)
+        request.is_retried = once_within is None
+        return request
+
+
+def _text(value: Any) -> str:
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _seconds(text: str | None) -> float | None:
+    return float(text) if text and re.fullmatch(r"[0-9]+(\.[0-9]+)?", text) else None
+
+
+def _not_punctual(server: str, response: Response) -> Problem:
+    if 300 <= response.status < 400:
+        location = response.headers.get("location", "another address")
+        detail = f"{server} redirects to {location} ({response.status}). Redirects are not followed: configure the final URL"
+    else:
+        shown = response.body[:200].decode(errors="replace").strip()
+        detail = f"the response of {server} ({response.status}) is not from Punctual; check the server URL: {shown}"
+    return cast(Problem, {"code": "not_punctual", "detail": detail, "status": response.status, "errors": []})

@@ -1,0 +1,101 @@
+"""Turns what a handler returned or raised into a report that the server accepts. No value makes these functions raise."""
+
+from __future__ import annotations
+
+import logging
+import traceback
+from typing import Any
+
+from ._protocol import json_text
+from ._values import to_json
+from .job import _WORKER_STOPPED, GiveBack, Job, NotRetryable, RetryIn
+
+log = logging.getLogger("punctual")
+Report = dict[str, Any]
+
+RESULT_MAX = 65_536
+# Together below the server's limit of 16 KiB for an error.
+_MESSAGE_BYTES_MAX = 4_000
+_STACK_BYTES_MAX = 11_000
+
+
+def success(job: Job, result: Any) -> Report:
+    """The work is done, so a result that cannot be stored is left out. A retry would repeat the side effects."""
+    if result is None:
+        return {"action": "complete"}
+    try:
+        result = to_json(result)
+        size = len(json_text(result))
+    except Exception as error:
+        log.warning("%s %s succeeded, but its result is not stored: %s", job.lease["kind"], job.execution_id, error)
+        return {"action": "complete", "result": {"result_left_out": True, "reason": _cut(_message(error), 1_000)}}
+    if size > RESULT_MAX:
+        log.warning("%s %s succeeded, but its result is too large to store", job.lease["kind"], job.execution_id)
+        result = {"result_left_out": True, "bytes": size, "max": RESULT_MAX}
+    return {"action": "complete", "result": result}
+
+
+def failure(job: Job, error: BaseException) -> Report:
+    if isinstance(error, GiveBack):
+        return release(_cut(_message(error), 1_000), _millis(error, 86_400))
+    if job.stop_reason == _WORKER_STOPPED:
+        return release("shutdown")
+    stack = _stack(error)
+    log.warning("%s %s failed, attempt %d", job.lease["kind"], job.execution_id, job.attempt, exc_info=error)
+    described = {
+        "type": _cut(type(error).__name__, 128),
+        "message": _cut(_message(error) or job.stop_reason or "", _MESSAGE_BYTES_MAX),
+        "details": {"stack": stack},
+    }
+    retry_in_ms = _millis(error, 2_592_000) if isinstance(error, RetryIn) else None
+    retryable = not isinstance(error, NotRetryable)
+    return {"action": "fail", "error": described, "retryable": retryable, "retry_in_ms": retry_in_ms}
+
+
+def release(reason: str, delay_ms: int | None = None) -> Report:
+    return {"action": "release", "reason": reason, "delay_ms": delay_ms}
+
+
+def without_user_data(report: Report) -> Report:
+    """The same outcome for a server that rejected the report."""
+    reason = "the server rejected it"
+    replacements = {
+        "result": {"result_left_out": True, "reason": reason},
+        "error": {"type": "Error", "message": f"the error is left out because {reason}"},
+        "reason": None,
+    }
+    return {name: replacements.get(name, value) for name, value in report.items()}
+
+
+def _message(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:
+        return f"<{type(error).__name__} whose __str__ failed>"
+
+
+def _stack(error: BaseException) -> str:
+    try:
+        parts = traceback.format_exception(type(error), error, error.__traceback__)
+    except Exception:
+        parts = traceback.format_tb(error.__traceback__)
+    # Each part is cut first, so that a long message does not displace the frames.
+    return _cut("".join(_cut(part, 1_000) for part in parts), _STACK_BYTES_MAX, keep_end=True)
+
+
+def _cut(text: str, bytes_max: int, keep_end: bool = False) -> str:
+    """Valid Unicode that takes at most `bytes_max` bytes inside a JSON string."""
+    # File names that are not UTF-8 appear as lone surrogates.
+    text = text.encode(errors="backslashreplace").decode()
+    while (size := len(json_text(text)) - 2) > bytes_max:
+        kept = min(len(text) * bytes_max // size, len(text) - 1)
+        text = text[len(text) - kept :] if keep_end else text[:kept]
+    return text
+
+
+def _millis(error: GiveBack | RetryIn, seconds_max: int) -> int | None:
+    try:
+        return int(min(max(to_json(error.seconds), 0), seconds_max) * 1000)
+    except (AttributeError, TypeError, ValueError):
+        log.warning("ignoring the delay of %s, which is not a number of seconds", type(error).__name__)
+        return None

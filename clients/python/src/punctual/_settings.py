@@ -1,0 +1,61 @@
+"""Connection settings from arguments and from the environment variables that the CLI reads."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import re
+import ssl
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+
+def servers(given: str | Sequence[str] | None) -> list[str]:
+    named = given or os.environ.get("PUNCTUAL_SERVER") or "http://127.0.0.1:7070"
+    listed = named.split(",") if isinstance(named, str) else named
+    urls = [_base_url(url.strip()) for url in listed if url.strip()]
+    if not urls:
+        raise ValueError("no server given; write http://host:port")
+    return urls
+
+
+def tenant(given: str | None) -> str:
+    return given or os.environ.get("PUNCTUAL_TENANT") or "default"
+
+
+def token(given: str | None) -> str | None:
+    """The argument, else the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN."""
+    if given:
+        return _checked_token(given, "the token argument")
+    if path := os.environ.get("PUNCTUAL_TOKEN_FILE"):
+        try:
+            with open(path, "rb") as file:
+                content = file.read(65_536)
+        except OSError as error:
+            raise ValueError(f"cannot read PUNCTUAL_TOKEN_FILE {path}: {error.strerror}") from error
+        # Windows editors and PowerShell write a byte order mark.
+        is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        return _checked_token(content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace"), path)
+    text = os.environ.get("PUNCTUAL_TOKEN")
+    return _checked_token(text, "PUNCTUAL_TOKEN") if text else None
+
+
+def tls(urls: Sequence[str], given: ssl.SSLContext | None) -> ssl.SSLContext | None:
+    if given is not None or not any(url.lower().startswith("https") for url in urls):
+        return given
+    return ssl.create_default_context(cafile=os.environ.get("PUNCTUAL_CA_FILE") or None)
+
+
+def _checked_token(text: str, source: str) -> str:
+    text = text.strip()
+    if not re.fullmatch(r"[!-~]+", text):
+        raise ValueError(f"{source} must contain one token and nothing else")
+    return text
+
+
+def _base_url(text: str) -> str:
+    url = text.rstrip("/") if "://" in text else f"http://{text.rstrip('/')}"
+    parts = urlsplit(url)
+    if parts.scheme not in ("http", "https") or not parts.hostname or parts.path or parts.query or "@" in url:
+        raise ValueError(f"{text!r} is not the address of a server; write http://host:port or https://host:port")
+    return url

@@ -1,0 +1,221 @@
+"""The application: a registry of tasks, periodic tasks, middleware and hooks."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import re
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Callable, Protocol, TypeVar, cast, overload
+
+from . import _settings
+from ._periodic import Schedules
+from ._runner import Handlers
+from .async_client import AsyncClient
+from .calls import MisfirePolicy, Overlap
+from .client import Client
+from .errors import Error
+from .handle import Handle
+from .submission import Duration, Submission, TaskOptions, _check_names, _span, _submit_all
+from .task import AsyncTask, Definition, Enqueuer, P, R, Task
+from .worker import F, Hook, Worker
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+EnqueueHook = TypeVar("EnqueueHook", bound=Callable[[Submission], Any])
+
+
+class TaskDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...  # type: ignore[overload-overlap]
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+
+
+class BatchError(Error):
+    """Some submissions of `enqueue_many` failed. `results` has a `Handle` or an `Error` for each submission."""
+
+    def __init__(self, results: list[Handle[Any] | Error]) -> None:
+        errors = [one for one in results if isinstance(one, Error)]
+        super().__init__(f"{len(errors)} of {len(results)} submissions failed, the first with: {errors[0]}")
+        self.results = results
+
+
+class App:
+    """An application's tasks. The same object enqueues them and runs them.
+
+    `name`: prefixes the schedules of periodic tasks. Apps that share a tenant need different names.
+    `client`: the connection settings (default: from the environment, read on first use).
+    `tenant`: default PUNCTUAL_TENANT, else "default".
+    `queue`: the queue of tasks that name none.
+    """
+
+    def __init__(
+        self, name: str | None = None, *, client: Client | None = None, tenant: str | None = None, queue: str = "default"
+    ) -> None:
+        if name is not None and not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,62}", name):
+            raise ValueError(f"{name!r} is not a valid app name: use up to 63 characters of a-z, 0-9, '_' and '-'")
+        self.name = name
+        self.tasks: dict[str, Enqueuer[..., Any]] = {}
+        self._given_tenant, self._queue = tenant, queue
+        self._handlers = Handlers()
+        self._schedules: dict[str, dict[str, Any]] = {}
+        self._before_enqueue: list[Callable[[Submission], Any]] = []
+        if client is not None:
+            self.client = client
+
+    @functools.cached_property
+    def tenant(self) -> str:
+        return _settings.tenant(self._given_tenant)
+
+    @functools.cached_property
+    def client(self) -> Client:
+        return Client()
+
+    @functools.cached_property
+    def async_client(self) -> AsyncClient:
+        """Has the settings of `client`."""
+        like = self.client
+        return AsyncClient(
+            like.servers, token=like._token, timeout=like.timeout, ssl_context=like._ssl, batching=like._batching
+        )
+
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...  # type: ignore[overload-overlap]
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def task(self, /, *, name: str | None = None, **options: Unpack[TaskOptions]) -> TaskDecorator: ...
+    def task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
+        """Registers a function as a task. `name` is stored with each execution and defaults to the function's name."""
+        _check_names(options, TaskOptions)
+
+        def register(function: Callable[..., Any]) -> Enqueuer[..., Any]:
+            definition = Definition(name or function.__name__, function)
+            if definition.name in self.tasks:
+                raise ValueError(f"there is already a task named {definition.name!r}; pass name= to one of them")
+            kind = AsyncTask if inspect.iscoroutinefunction(function) else Task
+            task: Enqueuer[..., Any] = kind(self, definition, {**options, "queue": options.get("queue") or self._queue})
+            functools.update_wrapper(cast(Any, task), function, updated=())
+            self._handlers.add(definition.name, definition.handler())
+            self.tasks[definition.name] = task
+            return task
+
+        return register if function is None else register(function)
+
+    def periodic(
+        self,
+        cron: str | None = None,
+        *,
+        every: Duration | None = None,
+        time_zone: str | None = None,
+        name: str | None = None,
+        arguments: Mapping[str, Any] | None = None,
+        overlap: Overlap | None = None,
+        misfire: MisfirePolicy | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> TaskDecorator:
+        """Registers a task that runs on a cron expression, or `every` interval.
+
+        Its schedule is named `<app name>.<name>`. Stack the decorator, with different names, for several schedules.
+        """
+        _check_names(options, TaskOptions)
+        if (cron is None) == (every is None) or callable(cron):
+            raise TypeError('give either a cron expression or every=, as in @app.periodic("0 9 * * MON")')
+        rule = {"cron": cron, "every": None if every is None else _span(every), "time_zone": time_zone}
+        policies = {"overlap": overlap and {"policy": overlap}, "misfire": misfire}
+
+        def register(function: Any) -> Any:
+            task = function if isinstance(function, Enqueuer) else self.task(**options)(function)
+            schedule_id = f"{self.name or 'app'}.{re.sub('[:/]', '.', (name or task.name).lower())}"
+            if schedule_id in self._schedules:
+                raise ValueError(f"there is already a periodic task named {schedule_id!r}; pass name= to one of them")
+            self._schedules[schedule_id] = {
+                **task.options(**options)._fields,
+                **{field: value for field, value in policies.items() if value},
+                "rule": {field: value for field, value in rule.items() if value is not None},
+                "payload": task._definition.payload((), arguments or {}),
+            }
+            return task
+
+        return register
+
+    def middleware(self, function: F) -> F:
+        """Registers a generator that takes the `Job` and yields once, where the task runs. The first is outermost."""
+        self._handlers.add_middleware(function)
+        return function
+
+    def before_enqueue(self, function: EnqueueHook) -> EnqueueHook:
+        """Registers a function that may change each `Submission`. It runs in the caller's context."""
+        self._before_enqueue.append(function)
+        return function
+
+    def on_startup(self, function: Hook) -> Hook:
+        """Registers a function or coroutine function to run in each process that runs tasks, before the first."""
+        self._handlers.startup.append(function)
+        return function
+
+    def on_shutdown(self, function: Hook) -> Hook:
+        """Registers a function or coroutine function to run in each process that runs tasks, after the last."""
+        self._handlers.shutdown.append(function)
+        return function
+
+    def enqueue_many(self, submissions: Iterable[Submission]) -> list[Handle[Any]]:
+        """Enqueues the results of `Task.prepare` in batches. It is not atomic: `BatchError` says which ones failed."""
+        listed = list(submissions)
+        results: list[Handle[Any] | Error] = []
+        for one, outcome in zip(listed, _submit_all(self.client, listed)):
+            task = self.tasks.get(one.kind or "")
+            result_type = task._definition.result_type if task else Any
+            results.append(outcome if isinstance(outcome, Error) else Handle(self, one.tenant, outcome, result_type))
+        handles = [one for one in results if isinstance(one, Handle)]
+        if len(handles) < len(results):
+            raise BatchError(results)
+        return handles
+
+    def sync_schedules(self, *, prune: bool = False, force: bool = False) -> dict[str, str]:
+        """Writes the periodic tasks to the server, and returns the outcome for each schedule. Workers do this at startup.
+
+        `prune` deletes this app's schedules that are no longer in the code; use it after a deploy has finished.
+        `force` also overwrites a newer version's definition, and a schedule that this app did not create.
+        """
+        if prune and self.name is None:
+            raise ValueError('pruning needs a named app, such as App("billing"), to tell its schedules from others')
+        schedules = self._declared_schedules()
+        return {**schedules.sync(force), **(schedules.prune() if prune else {})}
+
+    def worker(
+        self,
+        queues: str | Sequence[str] | None = None,
+        *,
+        slots: int = 10,
+        lease: float = 30.0,
+        labels: Mapping[str, str] | None = None,
+        stop_grace: float = 5.0,
+        prefetch: int | None = None,
+        sync: bool = True,
+    ) -> Worker:
+        """A `Worker` for this app's tasks. `queues` defaults to all that they name. `sync`: keep the schedules in sync."""
+        if not self.tasks:
+            raise ValueError("the app has no tasks; import the modules that define them before starting the worker")
+        named = [fields["queue"] for fields in (*(task._fields for task in self.tasks.values()), *self._schedules.values())]
+        worker = Worker(
+            queues or list(dict.fromkeys(named)), self.client,
+            slots=slots, lease=lease, labels=labels, stop_grace=stop_grace, prefetch=prefetch,
+        )  # fmt: skip
+        worker._handlers.extend(self._handlers)
+        if sync and self._schedules:
+
+            def sync_schedules() -> None:
+                self._declared_schedules().keep_in_sync(worker._over, worker._give_up)
+
+            worker._background.append(sync_schedules)
+        return worker
+
+    def run(self, queues: str | Sequence[str] | None = None, **options: Any) -> None:
+        """Runs a worker until SIGTERM or SIGINT. Takes the arguments of `worker`."""
+        self.worker(queues, **options).run()
+
+    def _declared_schedules(self) -> Schedules:
+        return Schedules(self.client, self.tenant, self.name or "app", self._schedules)

@@ -1,0 +1,2283 @@
+"""The endpoints of the API for asyncio. Written by clients/generate: do not edit."""
+# mypy: disable-error-code="no-any-return"
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Literal, Optional
+
+from .calls import (
+    AddMember,
+    AdvanceClock,
+    AuditLinkPage,
+    AuditRecordPage,
+    Backfill,
+    Brake,
+    BrakePage,
+    Calendar,
+    CalendarPage,
+    Cancel,
+    CancelResult,
+    Claim,
+    ClaimResult,
+    ClockNow,
+    Cluster,
+    CompleteLeases,
+    ControlSummary,
+    CreateOperation,
+    CreatePlan,
+    CreateRollback,
+    CreateToken,
+    DeadLetterChoice,
+    DeadLetterGroups,
+    DeadLetterResults,
+    Execution,
+    ExecutionPage,
+    Explanation,
+    FailLeases,
+    Feed,
+    FeedEvents,
+    Forecast,
+    GenerationPage,
+    KeyLimits,
+    KeyLimitsPage,
+    KindPause,
+    KindPausePage,
+    LeaderClock,
+    Limits,
+    Member,
+    NewToken,
+    NextOccurrences,
+    OccurrenceRecordPage,
+    Operation,
+    OperationPage,
+    Overview,
+    Pause,
+    PauseSchedule,
+    Plan,
+    PlanChangePage,
+    PlanDecision,
+    PlanPage,
+    PolicyVersionPage,
+    Preview,
+    PreviewResult,
+    ProviderInstancePage,
+    ProviderJobPage,
+    PutTzdata,
+    Queue,
+    QueuePage,
+    QueueStats,
+    ReleaseLeases,
+    RenewLeases,
+    Replay,
+    ReportLeases,
+    ReportResults,
+    Reschedule,
+    ResourceHealth,
+    ResourceHealthPage,
+    ResourceSpec,
+    ResourceSpecPage,
+    ResumeResult,
+    ResumeSchedule,
+    RetryNow,
+    RetryPreview,
+    RetryPreviewResult,
+    RevokeLeases,
+    RevokeResult,
+    RotateToken,
+    ScanAnswer,
+    ScanReport,
+    Schedule,
+    ScheduleBatch,
+    ScheduleBatchResult,
+    ScheduleDays,
+    SchedulePage,
+    SchedulePatch,
+    SignedOff,
+    SteerOperation,
+    SteerResource,
+    StepAnswer,
+    StepReport,
+    SubmitBatch,
+    SubmitBatchResult,
+    SubmitExecution,
+    Tenant,
+    TenantPage,
+    TenantUsage,
+    TestPolicy,
+    TestedPlans,
+    Throttle,
+    ThrottlePage,
+    Token,
+    TokenPage,
+    TransferLeadership,
+    Transferred,
+    TriggerResult,
+    TriggerSchedule,
+    Tzdata,
+    UpcomingOccurrences,
+    Worker,
+    WorkerPage,
+    _part,
+)
+
+
+class AsyncCalls:
+    """Every endpoint of the API. `AsyncClient` sends the requests."""
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        query: Optional[Mapping[str, Any]] = None,
+        headers: Optional[Mapping[str, Optional[str]]] = None,
+    ) -> Any:
+        raise NotImplementedError
+
+    async def list_audit(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        tenant: str | None = None,
+        object: str | None = None,
+        id: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+    ) -> AuditRecordPage:
+        """Lists what people changed, newest first; records are kept for 90 days."""
+        return await self.call(
+            "GET",
+            "/v1/audit",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "tenant": tenant,
+                "object": object,
+                "id": id,
+                "since": since,
+                "until": until,
+            },
+        )
+
+    async def list_audit_chain(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> AuditLinkPage:
+        """The hash chain with its records, oldest link first, checked by the answering node."""
+        return await self.call(
+            "GET",
+            "/v1/audit/chain",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def list_brakes(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> BrakePage:
+        """Lists the brakes that are not off."""
+        return await self.call(
+            "GET",
+            "/v1/brakes",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def get_cluster(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Cluster:
+        """The cluster as the answering node sees it."""
+        return await self.call("GET", "/v1/cluster", query={"consistency": consistency, "min_index": min_index})
+
+    async def add_member(self, body: AddMember, *, dry_run: bool | None = None) -> Member:
+        """Lets an empty node join; answers when it votes."""
+        return await self.call("POST", "/v1/cluster/members", body, query={"dry_run": dry_run})
+
+    async def remove_member(self, node: str, *, dry_run: bool | None = None) -> None:
+        """Removes a node, dead or alive; its id is never used again."""
+        return await self.call("POST", f"/v1/cluster/members/{_part(node)}:remove", query={"dry_run": dry_run})
+
+    async def get_cluster_throttle(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return await self.call(
+            "GET",
+            "/v1/cluster/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_cluster_throttle(
+        self,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return await self.call(
+            "PUT",
+            "/v1/cluster/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def accept_clock(self, *, dry_run: bool | None = None) -> LeaderClock:
+        """Vouches for the leader's wall clock as it is now; answers when time follows it."""
+        return await self.call("POST", "/v1/cluster:accept-clock", query={"dry_run": dry_run})
+
+    async def pause_cluster(
+        self,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Cluster:
+        """Nothing fires or is granted until resumed."""
+        return await self.call(
+            "POST",
+            "/v1/cluster:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def resume_cluster(
+        self,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Cluster:
+        """Fires and grants again."""
+        return await self.call(
+            "POST",
+            "/v1/cluster:resume",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def take_snapshot(self, *, dry_run: bool | None = None) -> None:
+        """Takes a snapshot on the answering node and purges its log."""
+        return await self.call("POST", "/v1/cluster:snapshot", query={"dry_run": dry_run})
+
+    async def transfer_leadership(
+        self,
+        body: TransferLeadership | None = None,
+        *,
+        dry_run: bool | None = None,
+    ) -> Transferred:
+        """Hands leadership to another voter."""
+        return await self.call("POST", "/v1/cluster:transfer-leadership", body, query={"dry_run": dry_run})
+
+    async def advance_clock(self, body: AdvanceClock, *, dry_run: bool | None = None) -> ClockNow:
+        """Moves the clock of `serve --dev --clock manual`, and answers when what became due has been decided (or after
+        10 s; with `until_idle` after 50 s).
+        """
+        return await self.call("POST", "/v1/dev/clock:advance", body, query={"dry_run": dry_run})
+
+    async def list_drift(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        collection: str | None = None,
+        provider: str | None = None,
+        sync: str | None = None,
+    ) -> ResourceHealthPage:
+        """Lists the health of resources."""
+        return await self.call(
+            "GET",
+            "/v1/drift",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "collection": collection,
+                "provider": provider,
+                "sync": sync,
+            },
+        )
+
+    async def get_control_summary(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ControlSummary:
+        """Counts drift, operations and plans that wait."""
+        return await self.call("GET", "/v1/drift:summary", query={"consistency": consistency, "min_index": min_index})
+
+    async def poll_events(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        after: str | None = None,
+        tenant: str | None = None,
+        action: str | None = None,
+        queue: str | None = None,
+        kind: str | None = None,
+        page_size: int | None = None,
+        wait_ms: int | None = None,
+    ) -> FeedEvents:
+        """Reads the next changes, in order, or waits for one."""
+        return await self.call(
+            "GET",
+            "/v1/events:poll",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "after": after,
+                "tenant": tenant,
+                "action": action,
+                "queue": queue,
+                "kind": kind,
+                "page_size": page_size,
+                "wait_ms": wait_ms,
+            },
+        )
+
+    async def get_feed(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Feed:
+        """Whether the change feed is on, and its retention."""
+        return await self.call("GET", "/v1/feed", query={"consistency": consistency, "min_index": min_index})
+
+    async def put_feed(
+        self,
+        body: Feed,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Feed:
+        """Turns the change feed on or off, or sets its retention."""
+        return await self.call(
+            "PUT",
+            "/v1/feed",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_forecast(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        start: str | None = None,
+        minutes: int | None = None,
+        tenant: str | None = None,
+        queue: str | None = None,
+    ) -> Forecast:
+        """Occurrences by minute; estimated from a sample when there are many schedules."""
+        return await self.call(
+            "GET",
+            "/v1/forecast",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "start": start,
+                "minutes": minutes,
+                "tenant": tenant,
+                "queue": queue,
+            },
+        )
+
+    async def list_paused_kinds(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> KindPausePage:
+        """Lists the kinds that are paused, by name."""
+        return await self.call(
+            "GET",
+            "/v1/kinds",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def get_kind_brake(
+        self,
+        kind: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Brake:
+        """Reads its brake; without one the mode is `off`."""
+        return await self.call(
+            "GET",
+            f"/v1/kinds/{_part(kind)}/brake",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_kind_brake(
+        self,
+        kind: str,
+        body: Brake,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Brake:
+        """Sets its brake; mode `off` removes it."""
+        return await self.call(
+            "PUT",
+            f"/v1/kinds/{_part(kind)}/brake",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_kind_throttle(
+        self,
+        kind: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return await self.call(
+            "GET",
+            f"/v1/kinds/{_part(kind)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_kind_throttle(
+        self,
+        kind: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return await self.call(
+            "PUT",
+            f"/v1/kinds/{_part(kind)}/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def pause_kind(
+        self,
+        kind: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> KindPause:
+        """Grants nothing of it, in any queue and of any tenant, until resumed."""
+        return await self.call(
+            "POST",
+            f"/v1/kinds/{_part(kind)}:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def resume_kind(
+        self,
+        kind: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> KindPause:
+        """Grants it again."""
+        return await self.call(
+            "POST",
+            f"/v1/kinds/{_part(kind)}:resume",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def claim(self, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
+        """Asks for work of several queues, in order of preference."""
+        return await self.call("POST", "/v1/leases:claim", body, query={"dry_run": dry_run})
+
+    async def complete_leases(self, body: CompleteLeases, *, dry_run: bool | None = None) -> ReportResults:
+        """Reports success."""
+        return await self.call("POST", "/v1/leases:complete", body, query={"dry_run": dry_run})
+
+    async def fail_leases(self, body: FailLeases, *, dry_run: bool | None = None) -> ReportResults:
+        """Reports failure."""
+        return await self.call("POST", "/v1/leases:fail", body, query={"dry_run": dry_run})
+
+    async def release_leases(self, body: ReleaseLeases, *, dry_run: bool | None = None) -> ReportResults:
+        """Gives leases back; no attempt is spent."""
+        return await self.call("POST", "/v1/leases:release", body, query={"dry_run": dry_run})
+
+    async def renew_leases(self, body: RenewLeases, *, dry_run: bool | None = None) -> ReportResults:
+        """Renews leases."""
+        return await self.call("POST", "/v1/leases:renew", body, query={"dry_run": dry_run})
+
+    async def report_leases(self, body: ReportLeases, *, dry_run: bool | None = None) -> ReportResults:
+        """Reports completions, failures and releases together."""
+        return await self.call("POST", "/v1/leases:report", body, query={"dry_run": dry_run})
+
+    async def revoke_leases(
+        self,
+        body: RevokeLeases,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> RevokeResult:
+        """Takes leases away at an operator's request; each counts as a lease loss."""
+        return await self.call("POST", "/v1/leases:revoke", body, query={"dry_run": dry_run, "reason": reason})
+
+    async def get_limits(self) -> Limits:
+        """Every bound and default of this contract."""
+        return await self.call("GET", "/v1/limits")
+
+    async def list_operations(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        tenant: str | None = None,
+    ) -> OperationPage:
+        """Lists operations, newest first; ended ones for 30 days."""
+        return await self.call(
+            "GET",
+            "/v1/operations",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "tenant": tenant,
+            },
+        )
+
+    async def create_operation(
+        self,
+        body: CreateOperation,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Operation:
+        """Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes."""
+        return await self.call(
+            "POST",
+            "/v1/operations",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_operation(
+        self,
+        operation: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Operation:
+        """Reads an operation with its progress."""
+        return await self.call(
+            "GET",
+            f"/v1/operations/{_part(operation)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def abort_operation(
+        self,
+        operation: str,
+        body: SteerOperation | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Operation:
+        """Ends it; what was done stays done."""
+        return await self.call(
+            "POST",
+            f"/v1/operations/{_part(operation)}:abort",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def pause_operation(
+        self,
+        operation: str,
+        body: SteerOperation | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Operation:
+        """Stops it until it is resumed."""
+        return await self.call(
+            "POST",
+            f"/v1/operations/{_part(operation)}:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def resume_operation(
+        self,
+        operation: str,
+        body: SteerOperation | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Operation:
+        """Lets it go on where it stopped, with new canaries if it has any."""
+        return await self.call(
+            "POST",
+            f"/v1/operations/{_part(operation)}:resume",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_overview(self) -> Overview:
+        """What needs somebody, the worst first; load and lateness of the last hour."""
+        return await self.call("GET", "/v1/overview")
+
+    async def list_plans(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        collection: str | None = None,
+    ) -> PlanPage:
+        """Lists plans, newest first."""
+        return await self.call(
+            "GET",
+            "/v1/plans",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "collection": collection,
+            },
+        )
+
+    async def create_plan(self, body: CreatePlan, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
+        """Computes the changes from a collection to its manifests, and what policies say of them."""
+        return await self.call("POST", "/v1/plans", body, query={"dry_run": dry_run, "reason": reason})
+
+    async def get_plan(
+        self,
+        plan: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Plan:
+        """Reads a plan by its id or hash."""
+        return await self.call(
+            "GET",
+            f"/v1/plans/{_part(plan)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def list_plan_changes(
+        self,
+        plan: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> PlanChangePage:
+        """Lists the changes of a plan, in the order in which they are applied."""
+        return await self.call(
+            "GET",
+            f"/v1/plans/{_part(plan)}/changes",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def apply_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Applies changes for up to five seconds; call it again while the status is `applying`."""
+        return await self.call(
+            "POST",
+            f"/v1/plans/{_part(plan)}:apply",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+        )
+
+    async def approve_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Adds the caller's approval of the plan's hash."""
+        return await self.call(
+            "POST",
+            f"/v1/plans/{_part(plan)}:approve",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+        )
+
+    async def reject_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Ends a plan; what is applied of it stays."""
+        return await self.call(
+            "POST",
+            f"/v1/plans/{_part(plan)}:reject",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+        )
+
+    async def create_rollback(
+        self,
+        body: CreateRollback,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Makes a plan that goes back to earlier versions, and pins those that it replaces."""
+        return await self.call("POST", "/v1/plans:rollback", body, query={"dry_run": dry_run, "reason": reason})
+
+    async def list_policies(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> PolicyVersionPage:
+        """Lists policies, with versions that take effect later."""
+        return await self.call(
+            "GET",
+            "/v1/policies",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def test_policy(
+        self,
+        body: TestPolicy,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> TestedPlans:
+        """Says what a policy would have said of the latest plans; stores nothing."""
+        return await self.call(
+            "POST",
+            "/v1/policies:test",
+            body,
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def list_providers(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ProviderInstancePage:
+        """Lists providers."""
+        return await self.call(
+            "GET",
+            "/v1/providers",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def list_unmanaged_jobs(
+        self,
+        provider: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ProviderJobPage:
+        """Lists the jobs without a manifest that the last complete scan found."""
+        return await self.call(
+            "GET",
+            f"/v1/providers/{_part(provider)}/unmanaged",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def list_queues(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> QueuePage:
+        """Lists queues by name."""
+        return await self.call(
+            "GET",
+            "/v1/queues",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def delete_queue(
+        self,
+        queue: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> None:
+        """Deletes a queue that holds no open execution and that no schedule names."""
+        return await self.call(
+            "DELETE",
+            f"/v1/queues/{_part(queue)}",
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def get_queue(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Queue:
+        """Reads a queue."""
+        return await self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_queue(
+        self,
+        queue: str,
+        body: Queue,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> Queue:
+        """Creates or replaces a queue; equal content changes nothing."""
+        return await self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    async def get_queue_brake(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Brake:
+        """Reads its brake; without one the mode is `off`."""
+        return await self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/brake",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_queue_brake(
+        self,
+        queue: str,
+        body: Brake,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Brake:
+        """Sets its brake; mode `off` removes it."""
+        return await self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/brake",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def claim_from_queue(self, queue: str, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
+        """Asks for work of one queue, waiting for it if need be."""
+        return await self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body, query={"dry_run": dry_run})
+
+    async def report_scan(self, queue: str, body: ScanReport, *, dry_run: bool | None = None) -> ScanAnswer:
+        """For the worker of a provider: reports all its jobs."""
+        return await self.call("POST", f"/v1/queues/{_part(queue)}/scans:report", body, query={"dry_run": dry_run})
+
+    async def queue_stats(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> QueueStats:
+        """Depth by state and tenant, and the oldest due time."""
+        return await self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/stats",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def report_step(self, queue: str, body: StepReport, *, dry_run: bool | None = None) -> StepAnswer:
+        """For the worker of a provider: reports an observation, and asks whether to send."""
+        return await self.call("POST", f"/v1/queues/{_part(queue)}/steps:report", body, query={"dry_run": dry_run})
+
+    async def get_queue_throttle(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return await self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_queue_throttle(
+        self,
+        queue: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return await self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def explain_queue(self, queue: str) -> Explanation:
+        """What the ready work of a queue waits for, by what it needs."""
+        return await self.call("GET", f"/v1/queues/{_part(queue)}:explain")
+
+    async def pause_queue(
+        self,
+        queue: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Queue:
+        """Grants nothing from it until resumed."""
+        return await self.call(
+            "POST",
+            f"/v1/queues/{_part(queue)}:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def resume_queue(
+        self,
+        queue: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Queue:
+        """Grants from it again."""
+        return await self.call(
+            "POST",
+            f"/v1/queues/{_part(queue)}:resume",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def list_resources(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        collection: str | None = None,
+    ) -> ResourceSpecPage:
+        """Lists what manifests manage, by kind and name."""
+        return await self.call(
+            "GET",
+            "/v1/resources",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "collection": collection,
+            },
+        )
+
+    async def get_resource(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ResourceSpec:
+        """Reads a managed resource, such as `Queue%2Fmail`."""
+        return await self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def get_resource_health(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ResourceHealth:
+        """Says whether a resource is as its manifest says."""
+        return await self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}/health",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def list_resource_versions(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ResourceSpecPage:
+        """Lists the kept versions of a resource, newest first."""
+        return await self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}/history",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def accept_drift(self, resource: str, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
+        """Makes a plan by which the job as it is at its provider becomes the desired state."""
+        return await self.call(
+            "POST",
+            f"/v1/resources/{_part(resource)}:accept",
+            query={"dry_run": dry_run, "reason": reason},
+        )
+
+    async def steer_resource(
+        self,
+        resource: str,
+        body: SteerResource,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> ResourceHealth:
+        """Observes, repairs or pauses a schedule at a provider, or decides on its operation."""
+        return await self.call(
+            "POST",
+            f"/v1/resources/{_part(resource)}:steer",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def preview_retries(self, body: RetryPreview) -> RetryPreviewResult:
+        """Delays of a retry policy."""
+        return await self.call("POST", "/v1/retries:preview", body)
+
+    async def preview_schedule(self, body: Preview) -> PreviewResult:
+        """Times of a rule that is not stored."""
+        return await self.call("POST", "/v1/schedules:preview", body)
+
+    async def list_tenants(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> TenantPage:
+        """Lists tenants by name."""
+        return await self.call(
+            "GET",
+            "/v1/tenants",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def delete_tenant(
+        self,
+        tenant: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        hold: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> Operation:
+        """Pauses and closes a tenant now, and removes all that it has after a hold. Abort the operation to keep it."""
+        return await self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}",
+            query={"dry_run": dry_run, "reason": reason, "hold": hold},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def get_tenant(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Tenant:
+        """Reads a tenant."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_tenant(
+        self,
+        tenant: str,
+        body: Tenant,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> Tenant:
+        """Creates or replaces a tenant; equal content changes nothing."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    async def list_calendars(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> CalendarPage:
+        """Lists calendars by name."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/calendars",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def delete_calendar(
+        self,
+        tenant: str,
+        calendar: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> None:
+        """Deletes a calendar that no schedule names."""
+        return await self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def get_calendar(
+        self,
+        tenant: str,
+        calendar: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Calendar:
+        """Reads a calendar."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_calendar(
+        self,
+        tenant: str,
+        calendar: str,
+        body: Calendar,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        cursor: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> Calendar:
+        """Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "cursor": cursor, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    async def list_calendar_generations(
+        self,
+        tenant: str,
+        calendar: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> CalendarPage:
+        """Its last ten definitions, newest first."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}/generations",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def list_dead_letters(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        view: Literal["basic", "full"] | None = None,
+        schedule: str | None = None,
+        queue: str | None = None,
+        kind: str | None = None,
+        label: str | None = None,
+        group: str | None = None,
+        operation: str | None = None,
+        due_from: str | None = None,
+        due_to: str | None = None,
+        finished_from: str | None = None,
+        finished_to: str | None = None,
+        prefix: str | None = None,
+    ) -> ExecutionPage:
+        """Lists dead letters."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/dead-letters",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "view": view,
+                "schedule": schedule,
+                "queue": queue,
+                "kind": kind,
+                "label": label,
+                "group": group,
+                "operation": operation,
+                "due_from": due_from,
+                "due_to": due_to,
+                "finished_from": finished_from,
+                "finished_to": finished_to,
+                "prefix": prefix,
+            },
+        )
+
+    async def group_dead_letters(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> DeadLetterGroups:
+        """Counts dead letters by what went wrong: how many failed alike, and since when."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/dead-letters/groups",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def discard_dead_letters(
+        self,
+        tenant: str,
+        body: DeadLetterChoice,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> DeadLetterResults:
+        """Deletes dead letters: up to 1,000 by id, or all that match."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/dead-letters:discard",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def replay_dead_letters(
+        self,
+        tenant: str,
+        body: DeadLetterChoice,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> DeadLetterResults:
+        """Runs dead letters again: up to 1,000 by id, or all that match."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/dead-letters:replay",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def list_executions(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        view: Literal["basic", "full"] | None = None,
+        schedule: str | None = None,
+        queue: str | None = None,
+        kind: str | None = None,
+        label: str | None = None,
+        group: str | None = None,
+        operation: str | None = None,
+        due_from: str | None = None,
+        due_to: str | None = None,
+        finished_from: str | None = None,
+        finished_to: str | None = None,
+        prefix: str | None = None,
+        state: str | None = None,
+    ) -> ExecutionPage:
+        """Lists executions."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/executions",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "view": view,
+                "schedule": schedule,
+                "queue": queue,
+                "kind": kind,
+                "label": label,
+                "group": group,
+                "operation": operation,
+                "due_from": due_from,
+                "due_to": due_to,
+                "finished_from": finished_from,
+                "finished_to": finished_to,
+                "prefix": prefix,
+                "state": state,
+            },
+        )
+
+    async def submit_execution(
+        self,
+        tenant: str,
+        body: SubmitExecution,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+        prefer: str | None = None,
+    ) -> Execution:
+        """Submits work, to run now or later."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/executions",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
+        )
+
+    async def delete_execution(
+        self,
+        tenant: str,
+        execution: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Deletes a final execution from history."""
+        return await self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_execution(
+        self,
+        tenant: str,
+        execution: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        wait_ms: int | None = None,
+        view: Literal["basic", "full"] | None = None,
+    ) -> Execution:
+        """Reads an execution with its attempts, or waits for its result."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}",
+            query={"consistency": consistency, "min_index": min_index, "wait_ms": wait_ms, "view": view},
+        )
+
+    async def cancel_execution(
+        self,
+        tenant: str,
+        execution: str,
+        body: Cancel | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> CancelResult:
+        """Asks for the end of an execution."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:cancel",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def explain_execution(self, tenant: str, execution: str) -> Explanation:
+        """What an execution waits for: every gate on its way, who shut it, since when, and when it opens."""
+        return await self.call("GET", f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:explain")
+
+    async def replay_execution(
+        self,
+        tenant: str,
+        execution: str,
+        body: Replay | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Execution:
+        """Runs a dead letter again, as a new execution with the same payload and settings."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:replay",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def reschedule_execution(
+        self,
+        tenant: str,
+        execution: str,
+        body: Reschedule,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> Execution:
+        """Moves the due time of an execution, or its next attempt."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:reschedule",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def retry_execution_now(
+        self,
+        tenant: str,
+        execution: str,
+        body: RetryNow | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> Execution:
+        """Ends a backoff or delay early; one that may run already, or does, stays as it is."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:retry_now",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def submit_executions(
+        self,
+        tenant: str,
+        body: SubmitBatch,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> SubmitBatchResult:
+        """Submits up to 1,000 executions, each on its own."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/executions:batch",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def list_keys(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> KeyLimitsPage:
+        """Lists the keys that have limits or are paused, by name."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/keys",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def get_key(
+        self,
+        tenant: str,
+        key: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> KeyLimits:
+        """Limits and usage of a concurrency key."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_key(
+        self,
+        tenant: str,
+        key: str,
+        body: KeyLimits,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> KeyLimits:
+        """Sets the limits of a concurrency key, over all queues of the tenant."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_key_brake(
+        self,
+        tenant: str,
+        key: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Brake:
+        """Reads its brake; without one the mode is `off`."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_key_brake(
+        self,
+        tenant: str,
+        key: str,
+        body: Brake,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Brake:
+        """Sets its brake; mode `off` removes it."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_key_throttle(
+        self,
+        tenant: str,
+        key: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_key_throttle(
+        self,
+        tenant: str,
+        key: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def pause_key(
+        self,
+        tenant: str,
+        key: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> KeyLimits:
+        """Grants nothing of it, in any queue, until resumed."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def resume_key(
+        self,
+        tenant: str,
+        key: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> KeyLimits:
+        """Grants it again."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:resume",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def list_schedules(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        view: Literal["basic", "full"] | None = None,
+        state: str | None = None,
+        calendar: str | None = None,
+        prefix: str | None = None,
+        queue: str | None = None,
+        kind: str | None = None,
+        label: str | None = None,
+        last_outcome: str | None = None,
+    ) -> SchedulePage:
+        """Lists schedules by name."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedules",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "view": view,
+                "state": state,
+                "calendar": calendar,
+                "prefix": prefix,
+                "queue": queue,
+                "kind": kind,
+                "label": label,
+                "last_outcome": last_outcome,
+            },
+        )
+
+    async def create_schedule(
+        self,
+        tenant: str,
+        body: Schedule,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Schedule:
+        """Creates a schedule; its name is minted when left out."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def delete_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> None:
+        """Deletes a schedule; its open executions stay."""
+        return await self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def get_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Schedule:
+        """Reads a schedule."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def patch_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: SchedulePatch,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        pending: Literal["keep", "drop"] | None = None,
+        payload: Literal["merge", "replace"] | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> Schedule:
+        """Changes a schedule by a JSON merge patch (RFC 7396) of what GET answers."""
+        return await self.call(
+            "PATCH",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "pending": pending, "payload": payload, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def put_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: Schedule,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        pending: Literal["keep", "drop"] | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> Schedule:
+        """Creates or replaces a schedule; equal content changes nothing."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "pending": pending, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    async def schedule_days(
+        self,
+        tenant: str,
+        schedule: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> ScheduleDays:
+        """How its executions ended on each of the last 35 days."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/days",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def list_generations(
+        self,
+        tenant: str,
+        schedule: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+        view: Literal["basic", "full"] | None = None,
+    ) -> GenerationPage:
+        """The definitions of a schedule, newest first: the present one and the 99 before it."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/generations",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "page_size": page_size,
+                "cursor": cursor,
+                "view": view,
+            },
+        )
+
+    async def next_occurrences(
+        self,
+        tenant: str,
+        schedule: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        count: int | None = None,
+    ) -> NextOccurrences:
+        """The next occurrences of a schedule as it is defined now."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/next",
+            query={"consistency": consistency, "min_index": min_index, "count": count},
+        )
+
+    async def list_occurrences(
+        self,
+        tenant: str,
+        schedule: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> OccurrenceRecordPage:
+        """The ledger: what became of each nominal time, newest first."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/occurrences",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def backfill_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: Backfill,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Operation:
+        """Runs the nominal times of a past range, as an operation."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:backfill",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def explain_schedule(self, tenant: str, schedule: str) -> Explanation:
+        """Why a schedule fires or does not, what its next occurrence will meet, and what its open executions wait for."""
+        return await self.call("GET", f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:explain")
+
+    async def pause_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: PauseSchedule | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> Schedule:
+        """Stops firing until resumed."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def resume_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: ResumeSchedule | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> ResumeResult:
+        """Fires again; a pause is caught up only when asked for."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:resume",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def trigger_schedule(
+        self,
+        tenant: str,
+        schedule: str,
+        body: TriggerSchedule | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> TriggerResult:
+        """Creates an execution now, beside the rule."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:trigger",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def put_schedules(
+        self,
+        tenant: str,
+        body: ScheduleBatch,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> ScheduleBatchResult:
+        """Creates or replaces up to 1,000 schedules, each on its own."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/schedules:batch",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_tenant_throttle(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Throttle:
+        """Reads its throttle; without one it has no bounds."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/throttle",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_tenant_throttle(
+        self,
+        tenant: str,
+        body: Throttle,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Throttle:
+        """Sets limits that may end by themselves; `{}` lifts them."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/throttle",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def tenant_usage(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> TenantUsage:
+        """What a tenant uses, beside its quotas."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/usage",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def pause_tenant(
+        self,
+        tenant: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Tenant:
+        """Nothing of it fires or is granted until resumed."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}:pause",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def resume_tenant(
+        self,
+        tenant: str,
+        body: Pause | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Tenant:
+        """Fires and grants again."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}:resume",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def list_throttles(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ThrottlePage:
+        """Lists the throttles and ramps that have not ended."""
+        return await self.call(
+            "GET",
+            "/v1/throttles",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def list_tokens(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> TokenPage:
+        """Lists tokens by name."""
+        return await self.call(
+            "GET",
+            "/v1/tokens",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def create_token(
+        self,
+        body: CreateToken,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> NewToken:
+        """Creates a token."""
+        return await self.call("POST", "/v1/tokens", body, query={"dry_run": dry_run, "reason": reason})
+
+    async def revoke_token(self, token: str, *, dry_run: bool | None = None, reason: str | None = None) -> None:
+        """Ends a token and those that it minted, at once. Everybody may end their own, and what they minted."""
+        return await self.call("DELETE", f"/v1/tokens/{_part(token)}", query={"dry_run": dry_run, "reason": reason})
+
+    async def rotate_token(
+        self,
+        token: str,
+        body: RotateToken | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> NewToken:
+        """Gives a token another secret; the former one holds for a while."""
+        return await self.call(
+            "POST",
+            f"/v1/tokens/{_part(token)}:rotate",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+        )
+
+    async def mint_token(
+        self,
+        body: CreateToken | None = None,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> NewToken:
+        """Makes a token of the caller's own, which may no more than they may and ends with theirs."""
+        return await self.call("POST", "/v1/tokens:mint", body, query={"dry_run": dry_run, "reason": reason})
+
+    async def get_own_token(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Token:
+        """The token that the caller sent."""
+        return await self.call("GET", "/v1/tokens:self", query={"consistency": consistency, "min_index": min_index})
+
+    async def get_tzdata(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Tzdata:
+        """Says which zone data is active."""
+        return await self.call("GET", "/v1/tzdata", query={"consistency": consistency, "min_index": min_index})
+
+    async def put_tzdata(
+        self,
+        body: PutTzdata,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        cursor: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Tzdata:
+        """Activates zone data on all nodes; schedules are replanned. A dry run lists what would move."""
+        return await self.call(
+            "PUT",
+            "/v1/tzdata",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "cursor": cursor},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def list_upcoming(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        count: int | None = None,
+    ) -> UpcomingOccurrences:
+        """What comes next, over all schedules, by time."""
+        return await self.call(
+            "GET",
+            "/v1/upcoming",
+            query={"consistency": consistency, "min_index": min_index, "count": count},
+        )
+
+    async def list_workers(self, *, page_size: int | None = None, cursor: str | None = None) -> WorkerPage:
+        """Lists the workers seen since the leader took office, by id."""
+        return await self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor})
+
+    async def sign_off_worker(self, worker: str, *, dry_run: bool | None = None) -> SignedOff:
+        """Ends a worker's polls and gives its leases back; no attempt is spent."""
+        return await self.call("DELETE", f"/v1/workers/{_part(worker)}", query={"dry_run": dry_run})
+
+    async def drain_worker(self, worker: str, *, dry_run: bool | None = None) -> Worker:
+        """Tells a worker to claim no more."""
+        return await self.call("POST", f"/v1/workers/{_part(worker)}:drain", query={"dry_run": dry_run})

@@ -1,0 +1,210 @@
+"""The asyncio client."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
+from time import monotonic
+from typing import Any, Callable, Optional
+
+from . import _batching
+from ._batching import Item, Next
+from ._http import AsyncPool
+from ._protocol import Request, Settings
+from .async_calls import AsyncCalls
+from .errors import Error, Refused, Unavailable
+
+# While the server is unavailable, submissions beyond these limits fail at once instead of waiting for their timeout.
+_PENDING_MAX = 10_000
+_PENDING_BYTES_MAX = 64 << 20
+# Requests that ask the server to wait are not counted: they would block the others.
+_REQUESTS_MAX = 64
+
+
+class _Queue:
+    """The submissions to one tenant that wait to be sent, and the tasks that send them."""
+
+    def __init__(self) -> None:
+        self.waiting: deque[Item] = deque()
+        self.senders: set[asyncio.Task[Any] | None] = set()
+
+
+class _LoopState:
+    """Connections and queues belong to one event loop."""
+
+    def __init__(self) -> None:
+        self.pools: dict[str, AsyncPool] = {}
+        self.queues: dict[str, _Queue] = {}
+        self.requests = asyncio.Semaphore(_REQUESTS_MAX)
+        self.pending = self.pending_bytes = 0
+        self.lifetime = _close_at_end(self.pools)
+
+
+async def _close_at_end(pools: dict[str, AsyncPool]) -> AsyncGenerator[None, None]:
+    """An event loop closes its suspended generators when it shuts down, which is the only notice that it gives."""
+    try:
+        yield
+    finally:
+        for pool in pools.values():
+            pool.close()
+
+
+class AsyncClient(Settings, AsyncCalls):
+    """`Client` for asyncio, with the same arguments and methods. Several event loops may share it."""
+
+    def _reset(self) -> None:
+        self._states: dict[asyncio.AbstractEventLoop, _LoopState] = {}
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        query: Optional[Mapping[str, Any]] = None,
+        headers: Optional[Mapping[str, Optional[str]]] = None,
+        once_within: Optional[float] = None,
+    ) -> Any:
+        """Sends a request and returns the response's JSON. `once_within`: try once, for at most this many seconds."""
+        state = self._states.get(asyncio.get_running_loop()) or await self._new_state()
+        item = _batching.item_for(self, path, body, query, headers) if method == "POST" and once_within is None else None
+        if item:
+            size, sending = len(item.content), self._submit(state, path, item)
+        else:
+            request = self._request(method, path, body, query, headers, once_within)
+            size, sending = len(request.rest), self._send(state, request)
+        if self._nodes.is_failing and (state.pending >= _PENDING_MAX or state.pending_bytes >= _PENDING_BYTES_MAX):
+            sending.close()
+            raise Unavailable(f"the server is unavailable and {state.pending} requests are waiting; this one was not sent")
+        state.pending += 1
+        state.pending_bytes += size
+        try:
+            return await sending
+        finally:
+            state.pending -= 1
+            state.pending_bytes -= size
+
+    async def close(self) -> None:
+        """Closes the idle connections of the running event loop. The client remains usable."""
+        if state := self._states.get(asyncio.get_running_loop()):
+            for pool in state.pools.values():
+                pool.close()
+
+    async def __aenter__(self) -> AsyncClient:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def _new_state(self) -> _LoopState:
+        for loop in list(self._states):
+            if loop.is_closed():
+                self._states.pop(loop, None)
+        state = self._states[asyncio.get_running_loop()] = _LoopState()
+        await state.lifetime.asend(None)
+        return state
+
+    async def _send(self, state: _LoopState, request: Request) -> Any:
+        while True:
+            try:
+                return await self._try(state, request)
+            except Unavailable as error:
+                await asyncio.sleep(request.pause_after(error))
+
+    async def _try(self, state: _LoopState, request: Request) -> Any:
+        if request.wait:
+            return await self._exchange(state, request)
+        async with state.requests:
+            if request.until <= monotonic():
+                raise Unavailable("the request timed out while it waited for earlier requests", elsewhere=False)
+            return await self._exchange(state, request)
+
+    async def _exchange(self, state: _LoopState, request: Request) -> Any:
+        server = self._nodes.current
+        pool = state.pools.get(server) or state.pools.setdefault(server, AsyncPool(server, self._ssl))
+        try:
+            response = await pool.exchange(request.line, request.rest, request.timeout())
+        except OSError as error:
+            raise request.unreachable(server, error) from error
+        return request.result(server, response)
+
+    async def _submit(self, state: _LoopState, path: str, item: Item) -> Any:
+        queue = state.queues.get(path) or state.queues.setdefault(path, _Queue())
+        loop = asyncio.get_running_loop()
+        outcome: Any = Next.QUEUE_AGAIN
+        while outcome is Next.QUEUE_AGAIN and _batching.is_supported(self):
+            item.waiter = loop.create_future()
+            queue.waiting.append(item)
+            if len(queue.senders) < _batching.IN_FLIGHT_MAX:
+                # It starts in the loop's next iteration, so the calls of one `gather` travel together.
+                queue.senders.add(loop.create_task(self._send_waiting(state, path, queue)))
+            try:
+                outcome = await item.waiter
+            except asyncio.CancelledError:
+                with contextlib.suppress(ValueError):  # it is in flight
+                    queue.waiting.remove(item)
+                raise
+        if isinstance(outcome, tuple):
+            request, pause = outcome
+            await asyncio.sleep(pause)
+            return await self._send(state, request)
+        if isinstance(outcome, Next):
+            return await self._send(state, _batching.single_request(self, path, item))
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    async def _send_waiting(self, state: _LoopState, path: str, queue: _Queue) -> None:
+        batch: list[Item] = []
+        try:
+            while batch := _batching.take(queue.waiting):
+                # A caller that was just cancelled has not yet removed its item.
+                if batch := [item for item in batch if not item.waiter.done()]:
+                    _settle(batch, await self._send_batch(state, path, batch))
+        except BaseException:
+            # Cancelled, usually because the loop shuts down. Callers that still wait must not hang.
+            left = [*batch, *queue.waiting]
+            queue.waiting.clear()
+            _settle(left, [Next.SEND_ALONE] * len(left))
+            raise
+        finally:
+            queue.senders.discard(asyncio.current_task())
+
+    async def _send_batch(self, state: _LoopState, path: str, batch: list[Item]) -> list[Any]:
+        if not _batching.is_supported(self):
+            return [Next.SEND_ALONE] * len(batch)
+        if len(batch) == 1:
+            return [await self._try_lone(state, _batching.single_request(self, path, batch[0]))]
+        try:
+            return _batching.outcomes(batch, await self._send(state, _batching.batch_request(self, path, batch)))
+        except (Refused, Unavailable) as error:
+            return _batching.outcomes_of_failure(self, batch, error)
+
+    async def _try_lone(self, state: _LoopState, request: Request) -> Any:
+        """Tries once. The caller retries after the returned pause, so that a quota does not block the others."""
+        try:
+            try:
+                return await self._try(state, request)
+            except Unavailable as error:
+                return request, request.pause_after(error)
+        except Error as error:
+            return error
+
+
+def _settle(batch: list[Item], outcomes: list[Any]) -> None:
+    for item, outcome in zip(batch, outcomes):
+        if not item.waiter.done():
+            item.waiter.set_result(outcome)
+
+
+async def async_pages(list_call: Callable[..., Awaitable[Any]], *args: Any, **filters: Any) -> AsyncIterator[Any]:
+    """Iterates over every item of a list: `async for item in async_pages(client.list_schedules, "default")`."""
+    cursor = None
+    while True:
+        page = await list_call(*args, cursor=cursor, **filters)
+        for item in page["items"]:
+            yield item
+        cursor = page["next_cursor"]
+        if cursor is None:
+            return

@@ -1,0 +1,144 @@
+"""A job as its handler sees it, and the exceptions that decide how an attempt ends."""
+
+from __future__ import annotations
+
+import threading
+from contextvars import ContextVar
+from datetime import datetime
+from time import monotonic
+from typing import Any, Callable
+
+from ._protocol import json_text
+from ._values import to_json
+from .calls import Lease
+
+PROGRESS_MAX = 16_384
+_WORKER_STOPPED = "the worker was stopped"
+_current: ContextVar[Job] = ContextVar("punctual_job")
+
+
+class NotRetryable(Exception):
+    """Raise it to fail the job without another attempt."""
+
+
+class RetryIn(Exception):
+    """Raise it to be retried after this many seconds, instead of after the retry policy's backoff."""
+
+    def __init__(self, seconds: float, message: str = "") -> None:
+        super().__init__(message or f"to be tried again in {seconds} s")
+        self.seconds = seconds
+
+
+class GiveBack(Exception):
+    """Raise it to release the job without spending an attempt. The job may run again after this many seconds."""
+
+    def __init__(self, seconds: float = 0, reason: str = "given back") -> None:
+        super().__init__(reason)
+        self.seconds = seconds
+
+
+class Stopped(Exception):
+    """Raised by `Job.check` when the job should stop."""
+
+
+class Job:
+    """One attempt of an execution.
+
+    All times are monotonic. A lease counts from when its claim or renewal was sent, so it ends here before it ends at the
+    server, whatever the network does.
+    """
+
+    def __init__(self, lease: Lease, sent: float, server_time: str | None, grace: float) -> None:
+        received = monotonic()
+        self.lease = lease
+        #: The payload as it was submitted.
+        self.payload: Any = lease["payload"]
+        self.execution_id = lease["execution_id"]
+        self.attempt = lease["attempt"]
+        #: Pass it to every system that the job changes, and let that system reject lower tokens.
+        self.fencing_token = lease["fencing_token"]
+        self.stop_reason: str | None = None
+
+        left = lease["expires_in_ms"] / 1000
+        limit = _seconds_between(server_time, lease["deadline_at"])
+        # `expires_in_ms` is cut short by a time limit that ends first. The lease itself then lasts longer.
+        self._length = lease["lease_ms"] / 1000 if limit is not None and limit <= left else left
+        self._grace = min(grace, self._length / 5)
+        self._limit_notice = min(self._grace, (limit or 0) / 10)
+        self._time_up = None if limit is None else received + limit
+        # After a long poll the lease's start is unknown, so a renewal has to confirm it before the job begins.
+        self._is_confirmed = received - sent <= left / 3
+        self._renew_at = sent + self._length / 3 if self._is_confirmed else received
+        self._deadline = sent + 0.9 * self._length if self._is_confirmed else received + left
+        self._ready_at = self._started_at = received
+        self._is_lost = self._is_reporting = False
+        self._progress: Any = None
+        self._on_stop: Callable[[], Any] | None = None
+
+    @property
+    def stop_requested(self) -> threading.Event:
+        """Set when the job should stop. `stop_reason` says why."""
+        # Created on first use, because an Event costs more than the rest of a job.
+        event: threading.Event = self.__dict__.get("_event") or self.__dict__.setdefault("_event", threading.Event())
+        return event
+
+    @stop_requested.setter
+    def stop_requested(self, event: threading.Event) -> None:
+        self.__dict__["_event"] = event
+
+    def check(self) -> None:
+        """Raises `Stopped` if the job should stop. Call it between the steps of long work."""
+        if self.stop_requested.is_set():
+            raise Stopped(self.stop_reason)
+
+    def progress(self, value: Any) -> None:
+        """Saves a value with the next lease renewal. A later attempt finds it in `lease["progress"]`.
+
+        Raises `TypeError` or `ValueError` if the value is not JSON or is larger than 16 KiB.
+        """
+        plain = to_json(value)
+        if (size := len(json_text(plain))) > PROGRESS_MAX:
+            raise ValueError(f"the progress value has {size} bytes of JSON, and the limit is {PROGRESS_MAX}")
+        self._progress = plain
+
+    def _stop(self, reason: str) -> None:
+        if self.stop_reason is None:
+            self.stop_reason = reason
+            self.stop_requested.set()
+            if on_stop := self._on_stop:
+                on_stop()
+
+    def _renewed(self, sent: float, server_time: str | None) -> None:
+        self._length = self.lease["lease_ms"] / 1000
+        self._renew_at, self._deadline = sent + self._length / 3, sent + 0.9 * self._length
+        limit = _seconds_between(server_time, self.lease["deadline_at"])
+        if limit is not None:
+            self._time_up = min(self._time_up or monotonic() + limit, monotonic() + limit)
+
+    def _stop_at(self) -> tuple[float, str]:
+        ending = (self._deadline - self._grace, "the lease could not be renewed and was about to end")
+        if self._time_up is None:
+            return ending
+        return min(ending, (self._time_up - self._limit_notice, "the attempt's time is up"))
+
+    def _wants_renewal(self, now: float) -> bool:
+        return not (self._is_lost or self._is_reporting) and now < self._deadline
+
+    def _reference(self) -> dict[str, Any]:
+        return {"execution_id": self.execution_id, "attempt": self.attempt, "fencing_token": self.fencing_token}
+
+
+def current_job() -> Job:
+    """The job that the calling thread or coroutine is running."""
+    try:
+        return _current.get()
+    except LookupError:
+        raise RuntimeError("no job is running here; in a test, use punctual.testing.running()") from None
+
+
+def _instant(text: str) -> datetime:
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
+def _seconds_between(first: str | None, last: str | None) -> float | None:
+    return None if first is None or last is None else (_instant(last) - _instant(first)).total_seconds()

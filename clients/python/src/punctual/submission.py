@@ -1,0 +1,152 @@
+"""A prepared submission, the options that shape it, and sending one or many."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, TypedDict, Union
+
+from ._batching import Item, Next
+from .calls import OnConflict, RetryPolicy, SubmitExecution, _part
+from .client import Client
+from .errors import Error, Unavailable
+
+if TYPE_CHECKING:
+    from .handle import AsyncHandle, Handle
+
+#: A `timedelta`, a number of seconds, or text such as "1h30m".
+Duration = Union[timedelta, float, str]
+
+
+class TaskOptions(TypedDict, total=False):
+    """Options of `App.task`, `App.periodic` and `Task.options`."""
+
+    queue: str
+    priority: int
+    """0 to 9; 9 goes first."""
+    max_attempts: int
+    """Attempts in all, including the first."""
+    retry: RetryPolicy
+    """The rest of the retry policy, such as `{"initial_backoff": "10s"}`."""
+    timeout: Duration
+    """The time limit of each attempt."""
+    concurrency_key: str
+    """Limits how many executions with this key run at once."""
+    labels: Mapping[str, str]
+    """Names and values to find the execution by."""
+    requires: Mapping[str, str]
+    """Labels that a worker must have."""
+
+
+class EnqueueOptions(TaskOptions, total=False):
+    """Options of `Task.options`."""
+
+    delay: Duration
+    run_at: datetime
+    """Must have a time zone."""
+    unique_key: str
+    """At most one open execution has this key."""
+    on_conflict: OnConflict
+    """What happens if the unique key is taken. The default, "return_existing", gives a handle of the existing execution."""
+    idempotency_key: str
+    """Enqueueing again with this key within 24 hours returns the first execution."""
+    execution_id: str
+    after: Sequence[Union[str, Handle[Any], AsyncHandle[Any]]]
+    """Executions that must succeed first."""
+    tenant: str
+
+
+@dataclass
+class Submission:
+    """One call of a task, ready to send. `Task.prepare` creates it, and `App.before_enqueue` hooks may change it."""
+
+    tenant: str
+    body: SubmitExecution
+    idempotency_key: str | None = None
+    #: W3C trace context. The handler finds it in `job.lease["traceparent"]`.
+    traceparent: str | None = None
+
+    @property
+    def kind(self) -> str | None:
+        """The name of the task."""
+        return self.body.get("kind")
+
+    @property
+    def payload(self) -> Any:
+        """The arguments by name, as JSON values."""
+        return self.body.get("payload")
+
+    def _headers(self) -> dict[str, str | None]:
+        return {"Prefer": "return=minimal", "Idempotency-Key": self.idempotency_key, "traceparent": self.traceparent}
+
+
+@lru_cache(maxsize=1_024)
+def _submit_path(tenant: str) -> str:
+    return f"/v1/tenants/{_part(tenant)}/executions"
+
+
+def _span(value: Duration) -> str:
+    if isinstance(value, str):
+        return value
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    return f"{max(round(seconds * 1000), 0)}ms"
+
+
+def _check_names(options: Mapping[str, Any], allowed: type) -> None:
+    if unknown := options.keys() - allowed.__annotations__.keys():
+        raise TypeError(f"unknown option {min(unknown)!r}; the options are {', '.join(allowed.__annotations__)}")
+
+
+def _fields(options: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields of a submission or schedule for these options."""
+    given = {name: value for name, value in options.items() if value is not None}
+    fields = {name: given[name] for name in ("queue", "priority", "concurrency_key", "execution_id") if name in given}
+    fields.update({name: dict(given[name]) for name in ("labels", "requires", "retry") if name in given})
+    if "max_attempts" in given:
+        fields.setdefault("retry", {})["max_attempts"] = given["max_attempts"]
+    if "timeout" in given:
+        fields["timeouts"] = {"attempt": _span(given["timeout"])}
+    if "delay" in given:
+        fields["delay"] = _span(given["delay"])
+    if "run_at" in given:
+        if given["run_at"].utcoffset() is None:
+            raise ValueError("run_at has no time zone; use for example datetime.now(timezone.utc)")
+        fields["due_at"] = given["run_at"].astimezone(timezone.utc).isoformat(timespec="milliseconds")
+    if "unique_key" in given:
+        fields["unique"] = {"key": given["unique_key"], "on_conflict": given.get("on_conflict", "return_existing")}
+    if "after" in given:
+        fields["after"] = [one if isinstance(one, str) else one.id for one in given["after"]]
+    return fields
+
+
+def _submit_all(client: Client, submissions: Sequence[Submission], once_within: float | None = None) -> list[str | Error]:
+    """Submits in as few requests as possible. Returns an execution id or an error for each submission.
+
+    `once_within` applies to those that must be sent alone. Once the cluster is unreachable, the rest is not tried.
+    """
+    keys = [one.idempotency_key or secrets.token_hex(16) for one in submissions]
+    # The trace context is a header, so it applies to a whole request.
+    groups: dict[tuple[str, str | None], list[int]] = {}
+    for index, one in enumerate(submissions):
+        groups.setdefault((one.tenant, one.traceparent), []).append(index)
+    results: dict[int, str | Error] = {}
+    outage: Unavailable | None = None
+    for (tenant, traceparent), indexes in groups.items():
+        path = _submit_path(tenant)
+        items = [Item(submissions[index].body, keys[index], True, 0.0) for index in indexes]
+        is_batched = len(items) > 1 and client._batching and not outage
+        outcomes = client._submit_all(path, items, traceparent) if is_batched else [Next.SEND_ALONE] * len(items)
+        for index, outcome in zip(indexes, outcomes):
+            if isinstance(outcome, Next):
+                headers = {**submissions[index]._headers(), "Idempotency-Key": keys[index]}
+                try:
+                    outcome = outage or client.call("POST", path, submissions[index].body, None, headers, once_within)
+                except Error as error:
+                    outcome = error
+            if isinstance(outcome, Unavailable) and (outcome.elsewhere or once_within is None):
+                outage = outcome
+            results[index] = outcome if isinstance(outcome, Error) else outcome["execution_id"]
+    return [results[index] for index in range(len(submissions))]

@@ -1,0 +1,254 @@
+"""Test an app without a server.
+
+    with punctual.testing.capture(app) as queue:
+        sign_up("ann@example.com")
+        assert queue.calls(send_mail) == [{"to": "ann@example.com"}]
+        queue.run_all()
+
+Arguments and results pass through JSON and the app's middleware, as in a worker. Delays, priorities, limits and retries are
+not simulated: jobs run once, in the order in which they were enqueued. Startup and shutdown hooks do not run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import json
+import re
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context, copy_context
+from dataclasses import dataclass
+from time import monotonic
+from typing import Any, Optional, cast
+from urllib.parse import unquote
+
+from . import _reports
+from ._protocol import json_text
+from ._values import to_json
+from .app import App
+from .async_client import AsyncClient
+from .calls import Lease, Problem
+from .client import Client
+from .errors import Refused
+from .job import Job, _current
+from .submission import Submission
+from .task import Enqueuer
+
+_ROUTE = re.compile(r"/v1/tenants/([^/]+)/executions(?:/([^/:]+)(:cancel)?)?")
+_RUNS_MAX = 10_000
+
+
+def make_job(payload: Any = None, *, stop_reason: str | None = None, **lease: Any) -> Job:
+    """Builds a `Job` for calling a handler directly. `lease` sets fields of `job.lease`, such as `attempt=3`."""
+    if unknown := lease.keys() - Lease.__annotations__.keys():
+        raise TypeError(f"a lease has no field {min(unknown)!r}")
+    fields = {
+        **dict.fromkeys(Lease.__annotations__), "payload": to_json(payload), "execution_id": "test-1", "kind": "test",
+        "tenant": "default", "queue": "default", "attempt": 1, "max_attempts": 1, "fencing_token": 1, "cause": "submitted",
+        "labels": {}, "lateness_ms": 0, "lease_ms": 30_000, "expires_in_ms": 30_000, **lease,
+    }  # fmt: skip
+    job = Job(cast(Lease, fields), monotonic(), None, 5.0)
+    if stop_reason is not None:
+        job._stop(stop_reason)
+    return job
+
+
+def last_progress(job: Job) -> Any:
+    """The value that the handler last passed to `job.progress`."""
+    return job._progress
+
+
+@contextlib.contextmanager
+def running(job: Job | None = None) -> Iterator[Job]:
+    """Makes `punctual.current_job()` return this job, for calling a task directly."""
+    job = job or make_job()
+    token = _current.set(job)
+    try:
+        yield job
+    finally:
+        _current.reset(token)
+
+
+@dataclass
+class Enqueued(Submission):
+    """A recorded submission, and what became of it."""
+
+    execution_id: str = ""
+    state: str = "ready"
+    result: Any = None
+    error: Any = None
+
+
+class FakeClient(Client):
+    """A client that records submissions. It can also read and cancel them; other requests raise `NotImplementedError`."""
+
+    def __init__(self, app: App | None = None, *, inline: bool = False) -> None:
+        super().__init__("http://punctual.invalid", token="unused", batching=False)
+        #: Every submission, oldest first.
+        self.enqueued: list[Enqueued] = []
+        self._app, self._inline = app, inline
+
+    def calls(self, task: Enqueuer[..., Any] | str) -> list[Any]:
+        """The payloads that were enqueued for a task or kind: for a task, its arguments by name."""
+        kind = task if isinstance(task, str) else task.name
+        return [one.payload for one in self.enqueued if one.kind == kind]
+
+    def run_all(self) -> None:
+        """Runs the waiting jobs, and those that they enqueue. A job's exception propagates."""
+        for one in self._waiting():
+            self._run(one)
+
+    async def run_all_async(self) -> None:
+        """`run_all` for async tests. Async tasks use the running event loop."""
+        for one in self._waiting():
+            await self._run_async(one)
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        query: Optional[Mapping[str, Any]] = None,
+        headers: Optional[Mapping[str, Optional[str]]] = None,
+        once_within: Optional[float] = None,
+    ) -> Any:
+        one, is_due = self._handle(method, path, body, query or {}, headers or {})
+        if is_due:
+            # Waiting for a result reports a failure through the execution, as a server does.
+            with contextlib.suppress(Exception) if method == "GET" else contextlib.nullcontext():
+                self._run(one)
+        return _execution(one)
+
+    def _handle(
+        self, method: str, path: str, body: Any, query: Mapping[str, Any], headers: Mapping[str, str | None]
+    ) -> tuple[Enqueued, bool]:
+        """The execution that a request is about, and whether to run it now."""
+        route = _ROUTE.fullmatch(path)
+        if not route or method != ("GET" if route[2] and not route[3] else "POST"):
+            raise NotImplementedError(f"the fake client does not support {method} {path}")
+        tenant = unquote(route[1])
+        if not route[2]:
+            one = self._record(tenant, json.loads(json_text(body)), headers)
+            return one, self._inline and one.state == "ready"
+        found = [one for one in self.enqueued if (one.tenant, one.execution_id) == (tenant, unquote(route[2]))]
+        if not found:
+            raise Refused(404, cast(Problem, {"code": "execution_not_found", "detail": f"no execution {route[2]}"}))
+        if route[3] and found[0].state == "ready":
+            found[0].state = "cancelled"
+        return found[0], bool(query.get("wait_ms")) and found[0].state == "ready"
+
+    def _record(self, tenant: str, body: Any, headers: Mapping[str, str | None]) -> Enqueued:
+        key, unique = headers.get("Idempotency-Key"), body.get("unique")
+        for one in self.enqueued if key or unique or body.get("execution_id") else ():
+            if one.tenant != tenant:
+                continue
+            if (key and one.idempotency_key == key) or one.execution_id == body.get("execution_id"):
+                return one
+            held = one.body.get("unique")
+            if unique and held and held["key"] == unique["key"] and one.state in ("ready", "leased"):
+                if unique.get("on_conflict") == "return_existing":
+                    return one
+                if unique.get("on_conflict") == "replace":
+                    one.state = "cancelled"
+                elif unique.get("on_conflict") != "buffer_one":
+                    raise Refused(409, cast(Problem, {"code": "unique_key_held", "detail": f"held by {one.execution_id}"}))
+        execution_id = body.get("execution_id") or f"test-{len(self.enqueued) + 1}"
+        self.enqueued.append(Enqueued(tenant, body, key, headers.get("traceparent"), execution_id))
+        return self.enqueued[-1]
+
+    def _waiting(self) -> Iterator[Enqueued]:
+        limit = len(self.enqueued) + _RUNS_MAX
+        for index, one in enumerate(self.enqueued):  # the list grows while jobs enqueue others
+            if index >= limit:
+                raise RuntimeError(f"the jobs have enqueued {_RUNS_MAX} more jobs; does a task enqueue itself?")
+            if one.state == "ready":
+                yield one
+
+    def _run(self, one: Enqueued) -> None:
+        with self._attempt(one) as (app, job):
+            function, is_async = app._handlers.find(job)
+            if is_async:
+                one.result = _wait_for(app._handlers.call_async(job, function))
+            else:
+                one.result = Context().run(app._handlers.call, job, lambda job: _wait_for(function(job)))
+
+    async def _run_async(self, one: Enqueued) -> None:
+        with self._attempt(one) as (app, job):
+            function, _ = app._handlers.find(job)
+
+            async def call(job: Job) -> Any:
+                result = function(job)
+                return await result if inspect.isawaitable(result) else result
+
+            one.result = await Context().run(asyncio.ensure_future, app._handlers.call_async(job, call))
+
+    @contextlib.contextmanager
+    def _attempt(self, one: Enqueued) -> Iterator[tuple[App, Job]]:
+        if self._app is None:
+            raise RuntimeError("this fake client has no app whose tasks it could run; use capture(app)")
+        job = make_job(
+            one.payload, execution_id=one.execution_id, kind=one.kind, tenant=one.tenant, traceparent=one.traceparent,
+            queue=one.body.get("queue") or "default", labels=one.body.get("labels") or {},
+        )  # fmt: skip
+        one.state = "leased"
+        try:
+            yield self._app, job
+        except Exception as error:
+            one.state, one.error = "dead_lettered", _reports.failure(job, error).get("error")
+            raise
+        one.state, one.result = "succeeded", _reports.success(job, one.result).get("result")
+
+
+class _FakeAsyncClient(AsyncClient):
+    def __init__(self, fake: FakeClient) -> None:
+        super().__init__(fake.servers, token="unused")
+        self._fake = fake
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        query: Optional[Mapping[str, Any]] = None,
+        headers: Optional[Mapping[str, Optional[str]]] = None,
+        once_within: Optional[float] = None,
+    ) -> Any:
+        one, is_due = self._fake._handle(method, path, body, query or {}, headers or {})
+        if is_due:
+            with contextlib.suppress(Exception) if method == "GET" else contextlib.nullcontext():
+                await self._fake._run_async(one)
+        return _execution(one)
+
+
+@contextlib.contextmanager
+def capture(app: App, *, inline: bool = False) -> Iterator[FakeClient]:
+    """Records what the app enqueues instead of sending it. With `inline`, each job runs when it is enqueued.
+
+    `handle.result()` runs its job if that has not happened yet.
+    """
+    fake = FakeClient(app, inline=inline)
+    fakes = {"client": fake, "async_client": _FakeAsyncClient(fake)}
+    before = {name: vars(app)[name] for name in fakes if name in vars(app)}
+    vars(app).update(fakes)
+    try:
+        yield fake
+    finally:
+        for name in fakes:
+            del vars(app)[name]
+        vars(app).update(before)
+
+
+def _execution(one: Enqueued) -> dict[str, Any]:
+    attempts = [{"attempt": 1, "error": one.error}] if one.state in ("succeeded", "dead_lettered") else []
+    state = {"execution_id": one.execution_id, "state": one.state, "result": one.result, "attempts": attempts}
+    return {**one.body, "tenant": one.tenant, **state}
+
+
+def _wait_for(result: Any) -> Any:
+    if not inspect.iscoroutine(result):
+        return result
+    # In a thread, because this one may be running an event loop already.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(copy_context().run, asyncio.run, result).result()

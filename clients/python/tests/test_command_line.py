@@ -1,0 +1,110 @@
+"""`python -m punctual`, mostly with child processes."""
+
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+from conftest import HERE, PATIENCE, until
+
+import punctual
+from punctual._cli import main
+
+
+@pytest.fixture
+def start(spawn, node, queue, tmp_path):
+    def run(*words, **variables):
+        command = [sys.executable, "-m", "punctual", *words]
+        return spawn(*command, PUNCTUAL_SERVER=node, QUEUE=queue, NOTES=str(tmp_path), **variables)
+
+    return run
+
+
+@pytest.fixture
+def enqueue(app):
+    def run(name, **options):
+        task = app.tasks.get(name) or app.task(name=name, max_attempts=1)(lambda: None)
+        return task.options(**options).enqueue()
+
+    return run
+
+
+@pytest.fixture
+def noted(tmp_path):
+    return lambda what: [int(path.name.split("-")[1]) for path in tmp_path.glob(f"{what}-*")]
+
+
+def is_running(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().split()[2] != "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
+def test_a_worker_runs_tasks_in_its_own_process_and_ends_on_sigterm(start, enqueue, noted):
+    worker = start("worker", "process_app:app")
+    assert enqueue("pid").result(PATIENCE) == worker.pid
+    worker.terminate()
+    assert worker.wait(PATIENCE) == 0
+    assert noted("startup") == noted("shutdown") == [worker.pid]
+
+
+def test_a_crash_or_a_time_limit_costs_only_that_jobs_process(start, enqueue, noted):
+    worker = start("worker", "process_app", "--processes", "2")
+    neighbour = enqueue("cooperate")
+    [neighbour_pid] = until(lambda: noted("cooperate"))
+    with pytest.raises(punctual.TaskFailed, match=r"ProcessDied.*exit code 7"):
+        enqueue("crash").result(PATIENCE)
+    replacement = enqueue("pid").result(PATIENCE)
+    assert replacement not in (worker.pid, neighbour_pid)
+    limited = enqueue("spin", timeout=6)
+    with pytest.raises(punctual.TaskFailed):
+        limited.result(PATIENCE)
+    until(lambda: not is_running(replacement))
+    assert enqueue("pid").result(PATIENCE) not in (replacement, neighbour_pid)
+    assert neighbour.execution()["state"] == "leased"
+
+    # The first signal drains. The second stops the job, which is released.
+    worker.send_signal(signal.SIGTERM)
+    worker.send_signal(signal.SIGINT)
+    assert worker.wait(PATIENCE) == 0
+    assert neighbour_pid in noted("shutdown")
+    assert (neighbour.execution()["state"], neighbour.execution()["attempts_started"]) == ("ready", 0)
+
+
+def test_a_job_that_keeps_the_gil_keeps_its_lease_and_is_killed_after_a_cancel(start, enqueue, noted):
+    start("worker", "process_app", "--processes", "1", "--lease", "6", "--stop-grace", "0.1")
+    handle = enqueue("spin")
+    until(lambda: handle.execution()["progress"] == "spinning")
+    handle.cancel()
+    until(lambda: not is_running(noted("spin")[0]))
+    with pytest.raises(punctual.TaskFailed, match="cancelled"):
+        handle.result(PATIENCE)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs PR_SET_PDEATHSIG")
+def test_children_die_with_a_killed_worker(start, enqueue, noted):
+    worker = start("worker", "process_app", "--processes", "1")
+    enqueue("spin")
+    [child] = until(lambda: noted("spin"))
+    worker.kill()
+    until(lambda: not is_running(child))
+
+
+def test_a_failing_startup_hook_in_a_child_ends_the_worker(start):
+    assert start("worker", "process_app", "--processes", "2", BROKEN="1").wait(PATIENCE) == 1
+
+
+def test_sync_writes_the_schedules(start, client, queue):
+    assert start("sync", "process_app:app", "--prune").wait(PATIENCE) == 0
+    assert client.get_schedule("default", f"{queue}.pid")["kind"] == "pid"
+
+
+@pytest.mark.parametrize(
+    ("target", "words"),
+    [("no_such.module:app", "cannot find"), ("shop/tasks.py", "write shop.tasks:app"), ("json:dumps", "no punctual.App")],
+)
+def test_a_wrong_target_is_explained(capsys, monkeypatch, target, words):
+    monkeypatch.chdir(HERE)
+    assert main(["worker", target]) == 2
+    assert words in capsys.readouterr().err

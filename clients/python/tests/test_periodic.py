@@ -1,0 +1,119 @@
+"""Periodic tasks: replicas, rolling deploys, pauses and pruning."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import PATIENCE, serving
+
+import punctual
+from punctual import _periodic
+
+
+@pytest.fixture
+def version(client, queue):
+    """One version of an app, with a periodic task for each keyword."""
+
+    def build(app_name=queue, **rules):
+        app = punctual.App(app_name, client=client, queue=queue)
+        for name, cron in rules.items():
+            app.periodic(cron, time_zone="Europe/Berlin")(app.task(name=name)(lambda: None))
+        return app
+
+    return build
+
+
+@pytest.fixture
+def report(client, queue):
+    return lambda: client.get_schedule("default", f"{queue}.report")
+
+
+def outcome(app, **options):
+    [only] = app.sync_schedules(**options).values()
+    return only
+
+
+def recheck(app):
+    [only] = app._declared_schedules().sync(is_recheck=True).values()
+    return only
+
+
+def test_a_worker_creates_the_schedule_and_runs_it(app, client, queue):
+    ran = threading.Event()
+
+    @app.periodic("@yearly", name="yearly", arguments={"word": "rare"}, overlap="allow", max_attempts=2)
+    @app.periodic(every=1, arguments={"word": "often"})
+    async def Tick(word: str):
+        if word == "often":
+            ran.set()
+
+    with serving(app.worker()):
+        assert ran.wait(PATIENCE)
+    app.sync_schedules()
+    client.delete_schedule("default", f"{queue}.tick")
+    yearly = client.get_schedule("default", f"{queue}.yearly")
+    assert (yearly["kind"], yearly["overlap"]["policy"], yearly["retry"]["max_attempts"]) == ("Tick", "allow", 2)
+
+
+def test_replicas_that_start_together_write_once(version, report):
+    for generation, cron in enumerate(["0 9 * * MON", "0 10 * * MON"], 1):
+        with ThreadPoolExecutor(6) as threads:
+            list(threads.map(outcome, [version(report=cron) for _ in range(6)]))
+        assert (report()["generation"], report()["rule"]["cron"]) == (generation, cron)
+        assert outcome(version(report=cron)) == "unchanged"
+
+
+def test_an_operators_pause_survives_a_change(version, report, client, queue):
+    assert outcome(version(report="0 9 * * *")) == "created"
+    client.pause_schedule("default", f"{queue}.report", {"reason": "incident"})
+    assert outcome(version(report="0 10 * * *")) == "updated"
+    assert report()["status"]["paused"]["reason"] == "incident"
+
+
+def test_old_replicas_do_not_undo_a_deploy_but_a_rollback_wins_later(version, report, monkeypatch):
+    first, second, third = (version(report=f"0 {hour} * * *") for hour in (1, 2, 3))
+    assert [outcome(one) for one in (first, second, third)] == ["created", "updated", "updated"]
+    assert [outcome(first), outcome(second), recheck(first), recheck(third)] == ["deferred"] * 3 + ["unchanged"]
+    assert report()["rule"]["cron"] == "0 3 * * *"
+    assert outcome(second, force=True) == "updated"
+    assert recheck(third) == "deferred"
+    monkeypatch.setattr(_periodic, "_age", lambda _: _periodic.ROLLOUT_SECONDS)
+    assert recheck(first) == "updated"
+    assert report()["rule"]["cron"] == "0 1 * * *"
+
+
+def test_a_running_worker_leaves_an_operators_edit_and_deletion_alone(version, report, client, queue):
+    app = version(report="0 9 * * *")
+    app.sync_schedules()
+    client.patch_schedule("default", f"{queue}.report", {"priority": 9})
+    assert (recheck(app), report()["priority"]) == ("unchanged", 9)
+    assert outcome(app) == "updated"
+    client.delete_schedule("default", f"{queue}.report")
+    recheck(app)
+    with pytest.raises(punctual.Refused, match="schedule_not_found"):
+        report()
+
+
+def test_only_prune_removes_and_only_the_apps_own(version, client, queue):
+    version(report="@daily", cleanup="@daily").sync_schedules()
+    version(f"{queue}-other", cleanup="@daily").sync_schedules()
+    client.put_schedule("default", f"{queue}.manual", {"rule": {"cron": "@daily"}})
+    app = version(report="@daily")
+    assert app.sync_schedules() == {f"{queue}.report": "unchanged"}
+    assert app.sync_schedules(prune=True) == {f"{queue}.report": "unchanged", f"{queue}.cleanup": "deleted"}
+    left = {one["schedule_id"] for one in client.list_schedules("default", prefix=queue)["items"]}
+    assert left == {f"{queue}.report", f"{queue}.manual", f"{queue}-other.cleanup"}
+    with pytest.raises(ValueError, match="named app"):
+        version(None).sync_schedules(prune=True)
+
+
+def test_somebody_elses_schedule_is_taken_over_only_by_force(version, client, queue):
+    client.put_schedule("default", f"{queue}.report", {"rule": {"cron": "@daily"}})
+    with pytest.raises(punctual.Error, match="not created by this app"):
+        version(report="@weekly").sync_schedules()
+    assert outcome(version(report="@weekly"), force=True) == "updated"
+
+
+def test_a_worker_with_an_invalid_rule_exits(version, queue):
+    with pytest.raises(punctual.Refused, match=f"schedule {queue}.report: .*cron"):
+        version(report="61 * * * *").run()
