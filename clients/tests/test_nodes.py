@@ -196,8 +196,6 @@ class Programs:
         assert cluster.execution(left)["state"] == "ready"
 
     def test_the_examples_of_the_page_work(self) -> None:
-        if self.language == "python":
-            raise unittest.SkipTest("python/tests/test_install.py runs them")
         of = LANGUAGES[self.language]
         page = (CLIENTS / self.language / "README.md").read_text()
         examples = re.findall(r"```(?:python|ts)\n(.*?)```", page, re.S)
@@ -219,6 +217,8 @@ def is_wanted(language: str) -> bool:
 @unittest.skipUnless(is_wanted("python"), "not asked for")
 class Python(Programs, unittest.TestCase):
     language = "python"
+    # python/tests/test_install.py runs the README's examples.
+    test_the_examples_of_the_page_work = None
 
     def test_an_async_function_works_and_is_cancelled(self) -> None:
         quick, endless = self.submit(0, "async"), self.submit(600_000, "async")

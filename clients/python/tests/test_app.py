@@ -2,6 +2,7 @@
 
 import asyncio
 import enum
+import sys
 import threading
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
@@ -92,6 +93,18 @@ def test_arguments_and_results_keep_their_types(hint, value):
         result = task.enqueue(value, day=NOON.date()).result()
     assert [*received, result] == [value, NOON.date(), value]
     assert type(received[0]) is type(result) is type(value)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated lazily from Python 3.14 on")
+def test_a_lazy_annotation_may_be_unknown():
+    app = punctual.App()
+
+    @app.task
+    def work(day: date, other: OnlyForTypeCheckers) -> int:  # noqa: F821
+        return day.year + other
+
+    with testing.capture(app):
+        assert work.enqueue(date(2030, 1, 1), 1).result() == 2031
 
 
 def test_mistakes_are_reported_where_they_are_made():

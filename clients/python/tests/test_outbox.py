@@ -82,6 +82,7 @@ def open_django(database):
     port = database.split(":")[2].split("/")[0]
     options = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "postgres", "HOST": "127.0.0.1"}
     settings.configure(DATABASES={"default": {**options, "PORT": port, "AUTOCOMMIT": False}})
+    django.setup()
     return django.db.connection
 
 
@@ -96,6 +97,8 @@ def open_sqlalchemy(database):
 def test_only_committed_rows_are_submitted(connect, database, sql, client, work, stored):
     connection = connect(database)
     outbox.add(connection, work.prepare("rolled back"))
+    if hasattr(connection, "cursor"):
+        outbox.add(connection.cursor(), work.prepare("rolled back"))
     connection.rollback()
     execution_id = outbox.add(connection, work.prepare(TEXT))
     assert relay_once(database, client) == 0

@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import os
+import signal
 import threading
 from datetime import date
 
@@ -129,6 +130,14 @@ def test_run_async_uses_the_callers_loop_and_drains_when_cancelled(client, queue
 
     execution_id = submit(client, queue)
     asyncio.run(main())
+    assert client.get_execution("default", execution_id)["state"] == "succeeded"
+
+
+def test_a_signal_that_reaches_another_thread_drains_the_worker(client, queue):
+    worker = punctual.Worker(queue, client)
+    worker.job()(lambda job: signal.pthread_kill(threading.get_ident(), signal.SIGTERM))
+    execution_id = submit(client, queue)
+    worker.run()
     assert client.get_execution("default", execution_id)["state"] == "succeeded"
 
 

@@ -179,7 +179,7 @@ class LocalRunner:
 
     def _spawn(self, job: Job, function: Function, finish: Finish) -> None:
         task = self._loop.create_task(self._run_async(job, function, finish))
-        self._tasks.add(task)
+        self._tasks.add(task)  # the loop itself keeps only a weak reference
 
     async def _run_async(self, job: Job, function: Function, finish: Finish) -> None:
         try:
@@ -245,7 +245,7 @@ async def _cancellable(job: Job, work: Awaitable[Any]) -> Any:
 
     job._on_stop = cancel
     if job.stop_reason is not None:
-        task.cancel()
+        cancel()
     try:
         return await work
     finally:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import collections.abc
-import contextlib
 import dataclasses
+import inspect
 import json
+import logging
 import sys
 import types
 import typing
@@ -15,6 +16,11 @@ from enum import Enum
 from pathlib import PurePath
 from typing import Any, Callable
 from uuid import UUID
+
+if sys.version_info >= (3, 14):
+    import annotationlib
+
+log = logging.getLogger("punctual")
 
 # The server's limit for arrays and objects inside each other.
 _DEPTH_MAX = 64
@@ -79,7 +85,8 @@ def hints(owner: Any) -> dict[str, Any]:
     """The annotations of a function or class. One that cannot be resolved, as under `TYPE_CHECKING`, is left out."""
     if owner not in _hints:
         try:
-            _hints[owner] = typing.get_type_hints(owner)
+            scope = _scope(owner)
+            _hints[owner] = {name: _unquoted(hint, scope) for name, hint in typing.get_type_hints(owner).items()}
         except (NameError, TypeError, AttributeError):
             _hints[owner] = _resolvable_hints(owner)
     return _hints[owner]
@@ -88,11 +95,41 @@ def hints(owner: Any) -> dict[str, Any]:
 def _resolvable_hints(owner: Any) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for part in reversed(getattr(owner, "__mro__", [owner])):
-        scope = getattr(sys.modules.get(part.__module__), "__dict__", {})
-        for name, annotation in getattr(part, "__annotations__", {}).items():
-            with contextlib.suppress(NameError, TypeError, AttributeError):
-                found[name] = _resolved(annotation, scope)
+        scope = _scope(part)
+        for name, annotation in _annotations(part).items():
+            try:
+                found[name] = _unquoted(_resolved(annotation, scope), scope)
+            except (NameError, TypeError, AttributeError) as error:
+                log.warning("%r of %s stays plain JSON, because its annotation is unknown: %s", name, part.__name__, error)
     return found
+
+
+def _scope(owner: Any) -> dict[str, Any]:
+    return getattr(sys.modules.get(owner.__module__), "__dict__", {})
+
+
+def _unquoted(hint: Any, scope: dict[str, Any]) -> Any:
+    """Before Python 3.11, `get_type_hints` leaves the name in `list["Name"]` unresolved."""
+    if isinstance(hint, str):
+        return _resolved(hint, scope)
+    origin: Any = typing.get_origin(hint)
+    if origin is None or origin is typing.Literal:
+        return hint
+    arguments = tuple(_unquoted(one, scope) for one in typing.get_args(hint))
+    return hint if arguments == typing.get_args(hint) else (typing.Union if origin in _UNIONS else origin)[arguments]
+
+
+def _annotations(owner: Any) -> dict[str, Any]:
+    if sys.version_info >= (3, 14):
+        return annotationlib.get_annotations(owner, format=annotationlib.Format.FORWARDREF)
+    return getattr(owner, "__annotations__", {})
+
+
+def signature(function: Callable[..., Any]) -> inspect.Signature:
+    """Does not evaluate annotations, which may name something that is defined later."""
+    if sys.version_info >= (3, 14):
+        return inspect.signature(function, annotation_format=annotationlib.Format.STRING)
+    return inspect.signature(function)
 
 
 def _resolved(annotation: Any, scope: dict[str, Any]) -> Any:

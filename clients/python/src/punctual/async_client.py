@@ -138,7 +138,9 @@ class AsyncClient(Settings, AsyncCalls):
             queue.waiting.append(item)
             if len(queue.senders) < _batching.IN_FLIGHT_MAX:
                 # It starts in the loop's next iteration, so the calls of one `gather` travel together.
-                queue.senders.add(loop.create_task(self._send_waiting(state, path, queue)))
+                sender = loop.create_task(self._send_waiting(state, path, queue))
+                sender.add_done_callback(queue.senders.discard)  # in case it is cancelled before it starts
+                queue.senders.add(sender)
             try:
                 outcome = await item.waiter
             except asyncio.CancelledError:

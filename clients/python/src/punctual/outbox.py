@@ -54,7 +54,7 @@ def add(connection: Any, submission: Submission, *, table: str = TABLE) -> str:
     if _is_async(connection):
         raise TypeError("this connection is asynchronous; use `await outbox.add_async(...)`")
     execution_id, arguments = _insert(connection, submission, table)
-    if _library(connection) == "sqlalchemy" or not hasattr(connection, "cursor"):
+    if _library(connection) == "sqlalchemy" or not callable(getattr(connection, "cursor", None)):
         connection.execute(*arguments)
     else:
         with connection.cursor() as cursor:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
 
-from ._values import from_json, hints, to_json
+from ._values import from_json, hints, signature, to_json
 from .calls import SubmitExecution
 from .handle import AsyncHandle, Handle
 from .job import Job
@@ -40,7 +40,7 @@ class Definition:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"task {name} is a generator, so calling it would not run its body")
         self.name, self.function = name, function
-        self.signature = inspect.signature(function)
+        self.signature = signature(function)
         parameters = self.signature.parameters.values()
         if any(one.kind in (one.POSITIONAL_ONLY, one.VAR_POSITIONAL) for one in parameters):
             raise TypeError(f"task {name} has *args or positional-only parameters, but arguments are stored by name")

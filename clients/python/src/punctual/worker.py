@@ -182,19 +182,24 @@ class Worker:
         claims = self._start(self._claim)
         for loop in (self._report, self._renew, *self._background):
             self._start(loop)
-        with leases.lock:
-            leases.drain_changed.wait_for(lambda: leases.is_draining)
+        self._wait_until(lambda: leases.is_draining)
         # Ends a long poll, so that the server grants nothing more.
         self._notify_server("POST", f"{self._path}:drain")
         claims.join(2.0)
+        self._wait_until(lambda: not leases.jobs or self._has_crashed)
         with leases.lock:
-            leases.drain_changed.wait_for(lambda: not leases.jobs or self._has_crashed)
             # After a crash, leases may not be renewed or reported any more, so the wait is limited.
             leases.drain_changed.wait_for(lambda: not leases.jobs, self._grace)
             is_idle = leases.running == 0
         # Signing off releases every lease, which must not happen under a running job.
         if is_idle:
             self._notify_server("DELETE", self._path)
+
+    def _wait_until(self, condition: Callable[[], bool]) -> None:
+        # Python runs signal handlers in the main thread, but a signal that reaches another thread does not wake it.
+        with self._leases.lock:
+            while not self._leases.drain_changed.wait_for(condition, 0.25):
+                pass
 
     def _start_job(self, job: Job, running: int, finish: Finish) -> None:
         self._runner.start(job, running, finish)
