@@ -1,131 +1,117 @@
-/**
- * Sending calls: to which node, for how long, and when again.
- *
- * A call is repeated until it is answered or its time is over, which is safe: a POST carries an idempotency key, and every
- * other call may come twice. 429 and 503 are kept waiting as `Retry-After` says.
- */
+/** The client: turns the generated calls into HTTP requests, and hands submissions to the batcher. */
 import { randomBytes } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
 
-import { Calls, type CallParts, type Problem } from "./calls.js";
+import { Batcher } from "./batching.js";
+import { Calls, type CallParts } from "./calls.js";
+import { Connection } from "./connection.js";
+import { notPunctual } from "./errors.js";
+import { encode, isObject } from "./json.js";
+import type { ClientOptions } from "./settings.js";
 
-const BUSY = [429, 408, 502, 503, 504, 507];
+const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions$/;
+/** Other keys could be read differently in a header and in a JSON body. */
+const PORTABLE_KEY = /^[!-~]+$/;
 
-/** A call without the wanted answer. */
-export class PunctualError extends Error {
-  override name: string = "PunctualError";
+/** The parts of a request beside its method and path. */
+export interface RequestParts extends CallParts {
+  /** Aborts the request. A write may still take effect. */
+  signal?: AbortSignal;
 }
 
-/** The server says no; `problem` says why, and what to do. */
-export class Refused extends PunctualError {
-  override name = "Refused";
-  readonly status: number;
-  readonly problem: Problem;
-  readonly code: string;
-
-  constructor(status: number, problem: Problem) {
-    super(`${problem.code}: ${problem.detail || problem.title}`);
-    this.status = status;
-    this.problem = problem;
-    this.code = problem.code;
-  }
-}
-
-/** No node answered, or all were too busy. A write may have happened; the same call may be made again. */
-export class Unavailable extends PunctualError {
-  override name = "Unavailable";
-  /** When the server wants to be asked again, in milliseconds. */
-  readonly retryAfter: number | undefined;
-  readonly elsewhere: boolean;
-
-  constructor(message: string, retryAfter?: number, elsewhere = true) {
-    super(message);
-    this.retryAfter = retryAfter;
-    this.elsewhere = elsewhere;
-  }
-}
-
-/** Growing pauses: what the server asks for, else 100 ms doubling up to 10 s, of which a random half is jitter. */
-export class Backoff {
-  failures = 0;
-
-  next(asked?: number): number {
-    const grown = Math.min(100 * 2 ** Math.min(this.failures++, 16), 10_000);
-    return asked === undefined ? grown * (0.5 + 0.5 * Math.random()) : Math.min(asked * (1 + 0.1 * Math.random()), 10_000);
-  }
-}
-
-export interface ClientOptions {
-  /** One URL or several, also separated by commas; any node takes any call. Default: PUNCTUAL_SERVER, else http://127.0.0.1:7070. */
-  server?: string | string[];
-  /** Proves who calls. Default: PUNCTUAL_TOKEN. */
-  token?: string;
-  /** Milliseconds for a call with its repeats; a wait that the server is asked for comes on top. Default: 30,000. */
-  timeout?: number;
-}
-
-/** A client of one cluster. */
+/** A client of one cluster. It has a typed method for each endpoint, and retries until its timeout. */
 export class Client extends Calls {
   readonly servers: readonly string[];
-  readonly #token: string | undefined;
+  readonly #connection: Connection;
+  readonly #batcher: Batcher;
   readonly #timeout: number;
-  #at = 0;
 
   constructor(options: ClientOptions = {}) {
     super();
-    const server = options.server ?? process.env["PUNCTUAL_SERVER"] ?? "http://127.0.0.1:7070";
-    const urls = (typeof server === "string" ? server.split(",") : server).map((url) => url.trim()).filter(Boolean);
-    if (urls.length === 0) throw new TypeError("no server given; write http://host:port");
-    this.servers = urls.map(baseUrl);
-    this.#token = options.token ?? process.env["PUNCTUAL_TOKEN"];
+    this.#connection = new Connection(options);
+    this.servers = this.#connection.servers;
     this.#timeout = options.timeout ?? 30_000;
+    this.#batcher = new Batcher(
+      this.#connection,
+      this.#timeout,
+      options.maxPendingBytes ?? 128 << 20,
+      options.batch ?? true,
+    );
   }
 
-  /** Makes a call and returns its answer. `onceWithin`: try it once, for at most so many milliseconds. */
-  async call<T>(method: string, path: string, parts: CallParts = {}, onceWithin?: number): Promise<T> {
+  /** Sends a request and returns the response body. With `onceWithin`, it makes one attempt of at most that many milliseconds. */
+  call<T>(method: string, path: string, parts: RequestParts = {}, onceWithin?: number): Promise<T> {
+    // Not an async function, which would add two promises to every submission.
+    try {
+      const isSubmission = method === "POST" && onceWithin === undefined && SUBMISSION_PATH.test(path);
+      return ((isSubmission && this.#submit(path, parts)) ||
+        this.#request(method, path, parts, onceWithin)) as Promise<T>;
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** Returns nothing if the submission has an option that a batch cannot carry for one item. */
+  #submit(path: string, { body, query, headers, signal }: RequestParts): Promise<unknown> | undefined {
+    if (signal || !isObject(body)) return undefined;
+    for (const name in query) if (((query as Record<string, unknown>)[name] ?? null) !== null) return undefined;
+    let key: string | undefined;
+    let traceparent: string | undefined;
+    let isMinimal = false;
+    for (const name in headers) {
+      const value = headers[name];
+      if (!value) continue;
+      const header = name.toLowerCase();
+      if (header === "idempotency-key" && PORTABLE_KEY.test(value)) key = value;
+      else if (header === "prefer" && value === "return=minimal") isMinimal = true;
+      else if (header === "traceparent") traceparent = value;
+      else return undefined;
+    }
+    return this.#batcher.submit(path, encode(body), key, isMinimal, traceparent);
+  }
+
+  async #request(method: string, path: string, parts: RequestParts, onceWithin: number | undefined): Promise<unknown> {
     const query = new URLSearchParams();
     for (const [name, value] of Object.entries(parts.query ?? {})) {
-      if (value !== undefined && value !== null) query.set(name, String(value));
+      if (value !== undefined && value !== null)
+        query.set(name, value instanceof Date ? value.toISOString() : String(value));
     }
-    const headers: Record<string, string> = { accept: "application/json", "user-agent": "punctual-typescript" };
-    if (method === "POST" && !path.startsWith("/v1/leases:")) headers["idempotency-key"] = randomBytes(16).toString("hex");
+    const headers: Record<string, string> = {};
+    // A claim is repeated under its `request_id`, and the server rejects a key there.
+    if (method === "POST" && !path.includes("/leases:")) headers["idempotency-key"] = randomBytes(16).toString("hex");
     for (const [name, value] of Object.entries(parts.headers ?? {})) if (value) headers[name.toLowerCase()] = value;
     if ((headers["if-match"] ?? "*") !== "*") headers["if-match"] = `"${headers["if-match"]}"`;
-    if (this.#token) headers["authorization"] = `Bearer ${this.#token}`;
-    if (parts.body !== undefined) headers["content-type"] = "application/json";
-    const body = parts.body === undefined ? null : JSON.stringify(parts.body);
-    const target = query.size > 0 ? `${path}?${query}` : path;
+    const body = parts.body === undefined ? undefined : encode(parts.body);
+    const search = query.toString();
+    // A path that the caller wrote by hand may need escaping.
+    const target = (search ? `${path}?${search}` : path).replace(/[^!-~]+/g, encodeURIComponent);
 
     const wait = Number((parts.body as { wait_ms?: number } | undefined)?.wait_ms ?? query.get("wait_ms") ?? 0);
-    const until = performance.now() + wait + (onceWithin ?? this.#timeout);
-    const backoff = new Backoff();
-    for (let failed = 0; ; ) {
-      const at = this.#at;
-      const limit = Math.max(Math.min(until - performance.now(), wait + 10_000), 10);
-      try {
-        return await exchange<T>(this.servers[at]!, target, { method, headers, body }, limit);
-      } catch (error) {
-        if (!(error instanceof Unavailable)) throw error;
-        if (error.elsewhere) {
-          failed += 1;
-          // Unless another call has moved on already.
-          if (this.#at === at) this.#at = (at + 1) % this.servers.length;
-        }
-        if (onceWithin !== undefined) throw error;
-        // When all have failed, it is time for a pause.
-        let pause = 0;
-        if (!error.elsewhere || failed >= this.servers.length) {
-          failed = 0;
-          pause = backoff.next(error.retryAfter);
-        }
-        if (performance.now() + pause >= until) throw error;
-        await sleep(pause);
-      }
+    const timing = {
+      deadline: performance.now() + wait + (onceWithin ?? this.#timeout),
+      wait,
+      once: onceWithin !== undefined,
+    };
+    const value = await this.#connection.send({ method, target, headers, body, signal: parts.signal }, timing);
+    const field = method === "POST" ? requiredField(path) : undefined;
+    if (field && !(isObject(value) && field in value)) {
+      throw notPunctual(
+        200,
+        `the response to ${path} has no ${field}; is ${this.servers.join(", ")} a Punctual server?`,
+      );
     }
+    return value;
   }
 }
 
-/** Every item of a list, page by page: `for await (const e of pages((q) => client.listExecutions("default", q)))`. */
+/** For requests that would lose work if another service's JSON counted as success: a field that the response always has. */
+function requiredField(path: string): string | undefined {
+  if (SUBMISSION_PATH.test(path)) return "execution_id";
+  if (path.endsWith(":batch")) return "items";
+  if (path.endsWith("/leases:claim")) return "leases";
+  return /^\/v1\/leases:(renew|report|complete|fail|release)$/.test(path) ? "results" : undefined;
+}
+
+/** Iterates over all items of a list: `for await (const e of pages((q) => client.listExecutions("default", q)))`. */
 export async function* pages<Item>(
   list: (query: { cursor?: string | null }) => Promise<{ items: Item[]; next_cursor: string | null }>,
 ): AsyncGenerator<Item> {
@@ -135,54 +121,4 @@ export async function* pages<Item>(
     yield* page.items;
     cursor = page.next_cursor;
   } while (cursor !== null);
-}
-
-async function exchange<T>(server: string, target: string, request: RequestInit, limit: number): Promise<T> {
-  const signal = AbortSignal.timeout(Math.ceil(limit));
-  let response: Response, text: string;
-  try {
-    response = await fetch(server + target, { ...request, redirect: "manual", signal });
-    text = await response.text();
-  } catch (error) {
-    const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
-    throw new Unavailable(`${server}: ${cause instanceof Error ? cause.message || cause.name : cause}`);
-  }
-  const value = parsed(text);
-  if (response.status < 400) return value as T;
-  const problem = isProblem(value) ? value : notPunctual(server, response.status, text);
-  // The first sending of the same key is still at work: its answer will be there in a moment.
-  if (BUSY.includes(response.status) || problem.code === "idempotency_in_progress") {
-    // A change of leader is over long before the one second that is the least a header can say.
-    const isBrief = ["stopping", "no_leader", "outcome_unknown"].includes(problem.code);
-    const seconds = isBrief ? NaN : Number(response.headers.get("retry-after") ?? NaN);
-    // Too much load is the leader's: another way in does not help.
-    const elsewhere = BUSY.indexOf(response.status) > 0;
-    throw new Unavailable(`${server}: ${response.status} ${problem.detail}`, isNaN(seconds) ? undefined : seconds * 1000, elsewhere);
-  }
-  throw new Refused(response.status, problem);
-}
-
-function parsed(text: string): unknown {
-  try {
-    return text.trim() === "" ? null : JSON.parse(text);
-  } catch {
-    return null;
-  }
-}
-
-function isProblem(value: unknown): value is Problem {
-  return typeof value === "object" && value !== null && "code" in value;
-}
-
-function notPunctual(server: string, status: number, text: string): Problem {
-  const detail = `${server} sent no problem document; is it a Punctual server? ${text.trim().slice(0, 200)}`;
-  return { code: "not_punctual", status, title: `answered ${status}`, detail, retryable: false } as Problem;
-}
-
-function baseUrl(text: string): string {
-  const url = new URL(text.includes("://") ? text : `http://${text}`);
-  if (!/^https?:$/.test(url.protocol) || url.pathname !== "/" || url.search || url.username) {
-    throw new TypeError(`${text} is not the address of a server; write http://host:port or https://host:port`);
-  }
-  return url.origin;
 }

@@ -1,5 +1,13 @@
-/** Client and worker for Punctual, a distributed job scheduler. */
+/** Tasks, client and worker for Punctual, a distributed job scheduler. */
+export { App, type AppOptions, type RunOptions } from "./app.js";
 export * from "./calls.js";
-export { Client, PunctualError, Refused, Unavailable, pages, type ClientOptions } from "./client.js";
-export { GiveBack, NotRetryable, RetryIn, Stopped, Worker } from "./worker.js";
-export type { Handler, Job, WorkerOptions } from "./worker.js";
+export { Client, pages, type RequestParts } from "./client.js";
+export { PunctualError, Refused, Unavailable } from "./errors.js";
+export { JobFailed, JobHandle, ResultTimeout } from "./handle.js";
+export { GiveBack, NotRetryable, RetryIn, Stopped, type Handler, type Job } from "./job.js";
+export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions } from "./options.js";
+export type { SyncOptions, SyncOutcome } from "./periodic.js";
+export { InvalidArguments, type SchemaIssue, type StandardSchema } from "./schema.js";
+export type { ClientOptions } from "./settings.js";
+export { Task, type Enqueueing, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
+export { Worker, type WorkerOptions } from "./worker.js";

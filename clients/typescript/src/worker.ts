@@ -1,409 +1,424 @@
 /**
- * The worker: claims leases, runs a function for each, renews, reports, drains.
+ * The worker: claims leases, runs a handler for each, renews them, reports the outcomes, and drains.
  *
- * All time is monotonic, and a lease counts from when its claim or renewal was *sent*: so it is over here before it is over at
- * the server, whatever the network does. Work that blocks the event loop also blocks renewals: give it to a worker thread.
+ * A handler that blocks the event loop also blocks renewals, so CPU-bound work belongs in a worker thread.
  */
-import { randomBytes } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import { hostname } from "node:os";
 
-import type { ClaimResult, Lease, ReportItem, ReportResults } from "./calls.js";
-import { Backoff, Client, PunctualError, Refused, Unavailable } from "./client.js";
+import type { Claim, ClaimResult, ReportItem } from "./calls.js";
+import { Client } from "./client.js";
+import { Refused, Unavailable } from "./errors.js";
+import { Held } from "./held.js";
+import {
+  checkedProgress,
+  cut,
+  GiveBack,
+  NotRetryable,
+  RetryIn,
+  storedError,
+  storedResult,
+  type Handler,
+  type Job,
+} from "./job.js";
+import { Outbox } from "./outbox.js";
+import { HOLD_MS, Prefetch } from "./prefetch.js";
+import { Renewals } from "./renewals.js";
+import { Alarm, type Log, type Session } from "./session.js";
 
-const RESULT_MAX = 65_536;
-/** How long after the end of its lease a report is still tried: a repeat of one that arrived is answered with `ok`. */
-const KEPT_AFTER = 60_000;
-
-/** Throw it when trying again is useless. */
-export class NotRetryable extends Error {
-  override name = "NotRetryable";
-}
-
-/** Throw it to be tried again after so many milliseconds, instead of when the retry policy says. */
-export class RetryIn extends Error {
-  override name = "RetryIn";
-  readonly ms: number;
-  constructor(ms: number, message = `to be tried again in ${ms} ms`) {
-    super(message);
-    this.ms = ms;
-  }
-}
-
-/** Throw it to give the job back; no attempt is spent. It rests for so many milliseconds. */
-export class GiveBack extends Error {
-  override name = "GiveBack";
-  readonly ms: number;
-  constructor(ms = 0, message = "given back") {
-    super(message);
-    this.ms = ms;
-  }
-}
-
-/** Why a job's signal was aborted. */
-export class Stopped extends Error {
-  override name = "Stopped";
-}
-
-/** One attempt: what the server says of it. Hand `fencing_token` to every system that the work touches. */
-export interface Job<Payload = any> extends Lease {
-  payload: Payload;
-  /** Sent with the next renewal; whoever takes over finds it in `progress`. At most 16 KiB of JSON. */
-  setProgress(progress: unknown): void;
-}
-
-/**
- * Does a job; what it returns is kept as the result, and an exception is a failed attempt. `signal` is aborted when the job should
- * stop: a cancel was asked for, its time is up, its lease is lost, or the worker is stopped.
- */
-export type Handler<Payload = any> = (job: Job<Payload>, signal: AbortSignal) => unknown;
+const CLAIM_LEASES_MAX = 1_000;
+/** How long a draining worker waits for a claim that is in flight. */
+const LAST_CLAIM_MS = 2_000;
+const STOPPED = "the worker was stopped";
 
 export interface WorkerOptions {
   /** Queues in order of preference. */
   queues: string | string[];
+  /** Takes turns among the queues, so that a busy queue cannot starve the later ones. Default: false. */
+  rotateQueues?: boolean;
   /** Default: `new Client()`. */
   client?: Client;
-  /** Jobs at a time. Default: 1. */
+  /** How many jobs run at the same time. Default: 1. */
   slots?: number;
-  /** Milliseconds that a lease lasts without renewal: so soon somebody else takes over when this process dies. Default: 30,000. */
+  /** The most jobs to claim ahead while jobs are short; 0 turns prefetching off. Default: 16 for each slot, at most 1,000. */
+  prefetch?: number;
+  /** Lease length in milliseconds. If this process dies, another worker takes over after this time. Default: 30,000. */
   lease?: number;
-  /** Kinds that the handler can do. Default: all. */
+  /** Kinds that the handler accepts. Default: all. */
   kinds?: string[];
-  /** Shown to executions with `requires`. */
+  /** Matched against the `requires` of executions. */
   labels?: Record<string, string>;
-  /** Milliseconds between the request to stop and the end of the lease. Default: 5,000. */
+  /** How long before the end of its lease or time limit a job's signal is aborted, in milliseconds. Default: 5,000. */
   stopGrace?: number;
-  /** Told what went wrong and was dealt with. Default: the console. */
+  /** Whether `run` drains on SIGTERM and SIGINT. Default: true. */
+  handleSignals?: boolean;
+  /** Receives job failures and connection problems. Default: the console. */
   log?: Pick<Console, "info" | "warn" | "error">;
 }
 
-/** A lease that is held, and until when. */
-class Held {
-  readonly abort = new AbortController();
-  progress: unknown = null;
-  isLost = false;
-  isReporting = false;
-  isConfirmed: boolean;
-  renewAt: number;
-  deadline: number;
-  length: number;
-  #timeUp = Infinity;
-  readonly #limitNotice: number;
-  readonly lease: Lease;
-  readonly #grace: number;
-
-  constructor(lease: Lease, sent: number, serverTime: string | null, grace: number) {
-    const received = performance.now();
-    this.lease = lease;
-    const left = lease.expires_in_ms;
-    const limit = until(lease.deadline_at, serverTime);
-    // What ends first is told, and a time limit may be that: then the lease itself lasts longer.
-    this.length = limit <= left ? lease.lease_ms : left;
-    this.#grace = grace;
-    this.#limitNotice = limit / 10;
-    this.#timeUp = received + limit;
-    // When it began is not known if the claim waited long: then a renewal has to confirm it first.
-    this.isConfirmed = received - sent <= left / 3;
-    this.renewAt = this.isConfirmed ? sent + this.length / 3 : received;
-    this.deadline = this.isConfirmed ? sent + 0.9 * this.length : received + left;
-  }
-
-  get reference() {
-    const { execution_id, attempt, fencing_token } = this.lease;
-    return { execution_id, attempt, fencing_token };
-  }
-
-  get wantsRenewal(): boolean {
-    return !this.isLost && !this.isReporting && performance.now() < this.deadline;
-  }
-
-  renewed(sent: number, serverTime: string | null): void {
-    this.length = this.lease.lease_ms;
-    this.renewAt = sent + this.length / 3;
-    this.deadline = sent + 0.9 * this.length;
-    this.#timeUp = Math.min(this.#timeUp, performance.now() + until(this.lease.deadline_at, serverTime));
-    this.isConfirmed = true;
-  }
-
-  stop(reason: string): void {
-    if (!this.abort.signal.aborted) this.abort.abort(new Stopped(reason));
-  }
-
-  /** When the job is told to stop if nothing changes. */
-  stopAt(): [number, string] {
-    const grace = Math.min(this.#grace, this.length / 5);
-    const timeUp = this.#timeUp - Math.min(grace, this.#limitNotice);
-    const ending = this.deadline - grace;
-    return timeUp < ending ? [timeUp, "the attempt's time is up"] : [ending, "the lease could not be renewed and was about to end"];
-  }
+export interface SignalSource {
+  readonly signal: AbortSignal;
 }
 
-/** Runs a function for the jobs of some queues. */
+/** Handlers that ask for the signal only when they need it. The key is the `Handler` that stands for one. */
+export const lazyHandlers = new WeakMap<Handler, (job: Job, source: SignalSource) => unknown>();
+
+/** A claim without a response is repeated with the same id and queues, which returns the leases that it was granted. */
+type ClaimIdentity = Pick<Claim, "request_id" | "queues">;
+
+/** Runs a handler for the jobs of some queues. */
 export class Worker {
   /** Unique per process start. */
   readonly id = `${hostname().slice(0, 60)}-${process.pid}-${randomBytes(4).toString("hex")}`;
-  readonly #handler: Handler;
-  readonly #client: Client;
-  readonly #queues: string[];
-  readonly #slots: number;
+  readonly #invoke: (job: Job, held: Held) => unknown;
   readonly #options: WorkerOptions;
-  readonly #log: Pick<Console, "info" | "warn" | "error">;
-  readonly #held = new Map<string, Held>();
-  /** Those who wait for any change of what is below. */
-  #wakers = new Set<() => void>();
+  readonly #client: Client;
+  readonly #log: Log;
+  readonly #slots: number;
+  readonly #lease: number;
+  readonly #held = new Set<Held>();
+  readonly #prefetch: Prefetch;
+  readonly #outbox: Outbox;
+  readonly #renewals: Renewals;
+  readonly #alarm = new Alarm(() => this.#changed());
+  readonly #over = new AbortController();
+  readonly #unanswered: ClaimIdentity[] = [];
+  #queues: string[];
+  /** Leases whose jobs have not started, oldest first. */
+  #waiting: Held[] = [];
   #running = 0;
+  #claims = 0;
+  /** Leases that the claims in flight ask for. */
+  #asked = 0;
+  /** The server holds a claim until work arrives, so reports cannot wait for the next claim. */
+  #isPolling = false;
+  #hasBacklog = false;
+  #pollAt = 0;
+  #isScheduled = false;
   #isDraining = false;
-  #isOver = false;
+  #lastClaimUntil = Infinity;
   #refusal: Refused | undefined;
+  #run: { resolve(): void; reject(error: unknown): void } | undefined;
+  #result: Promise<void> | undefined;
 
   constructor(options: WorkerOptions, handler: Handler) {
-    this.#slots = options.slots ?? 1;
-    const lease = options.lease ?? 30_000;
-    if (this.#slots < 1 || lease < 1_000 || lease > 86_400_000) {
+    this.#slots = Math.floor(options.slots ?? 1);
+    this.#lease = Math.round(options.lease ?? 30_000);
+    if (!(this.#slots >= 1 && this.#lease >= 1_000 && this.#lease <= 86_400_000)) {
       throw new RangeError("slots must be 1 or more, and a lease lasts 1 s to 24 h");
     }
-    this.#options = { ...options, lease };
-    this.#handler = handler;
+    if (!(Number.isInteger(options.prefetch ?? 0) && (options.prefetch ?? 0) >= 0))
+      throw new RangeError("prefetch must be an integer, 0 or more");
+    this.#options = { ...options };
+    this.#invoke = lazyHandlers.get(handler) ?? ((job, held) => handler(job, held.signal));
     this.#client = options.client ?? new Client();
     this.#queues = typeof options.queues === "string" ? [options.queues] : options.queues;
     this.#log = options.log ?? console;
+    this.#prefetch = new Prefetch(this.#slots, options.prefetch);
+    const session: Session = {
+      id: this.id,
+      log: this.#log,
+      held: this.#held,
+      post: (path, body, within) => this.#client.call("POST", path, { body, signal: this.#over.signal }, within),
+      changed: () => this.#changed(),
+      drain: () => this.drain(),
+      crash: (error) => this.#crash(error),
+    };
+    // Each request in flight listens to the signal.
+    setMaxListeners(0, this.#over.signal);
+    this.#outbox = new Outbox(session);
+    this.#renewals = new Renewals(session);
   }
 
   /**
-   * Works until `drain` is called, or SIGTERM or SIGINT comes; then finishes what is held and signs off. A second signal also stops
-   * the jobs. Throws `Refused` when the server refuses the claims for good.
+   * Works until `drain` is called or SIGTERM or SIGINT arrives, then finishes the running jobs and signs off. A second signal
+   * also stops the jobs. Throws `Refused` if the server rejects the worker's claims, and any error that breaks the worker itself.
    */
-  async run(): Promise<void> {
-    const onSignal = () => (this.#isDraining ? this.stop() : this.drain());
-    process.on("SIGTERM", onSignal).on("SIGINT", onSignal);
+  run(): Promise<void> {
+    return (this.#result ??= this.#work());
+  }
+
+  /** Stops claiming. `run` returns when the running jobs are done. */
+  drain(): void {
+    this.#isDraining = true;
+    this.#changed();
+  }
+
+  /** Drains and aborts the signals of the running jobs. A job that then throws is released without spending an attempt. */
+  stop(): void {
+    this.drain();
+    for (const held of this.#held) if (held.state === "running") held.stop(STOPPED);
+  }
+
+  async #work(): Promise<void> {
+    const onSignal = (): void => (this.#isDraining ? this.stop() : this.drain());
+    if (this.#options.handleSignals ?? true) process.on("SIGTERM", onSignal).on("SIGINT", onSignal);
     try {
-      const claims = this.#claim();
-      void this.#renew();
-      while (!this.#isDraining) await this.#change();
-      // Ends a poll that is out, so that nothing is granted into the void.
-      await this.#tell("POST", ":drain");
-      const lastPoll = performance.now() + 2_000;
-      let isOut = true;
-      void claims.finally(() => ((isOut = false), this.#wake()));
-      while ((isOut && performance.now() < lastPoll) || this.#held.size > 0) await this.#change(isOut ? lastPoll : Infinity);
+      await new Promise<void>((resolve, reject) => {
+        this.#run = { resolve, reject };
+        this.#changed();
+      });
       await this.#tell("DELETE", "");
     } finally {
       process.off("SIGTERM", onSignal).off("SIGINT", onSignal);
-      this.#isOver = true;
-      this.#wake();
     }
     if (this.#refusal) throw this.#refusal;
   }
 
-  /** Claims no more; `run` returns when what is held is done. */
-  drain(): void {
-    this.#isDraining = true;
-    this.#wake();
+  /** Ends the loops and cancels the requests in flight. */
+  #end(): void {
+    this.#over.abort();
+    this.#alarm.close();
+    this.#renewals.close();
   }
 
-  /** Drains, and asks the jobs to stop; those that do are given back. */
-  stop(): void {
-    this.drain();
-    for (const held of this.#held.values()) held.stop("the worker was stopped");
+  /** Without renewals the jobs would run beside their successors, so they are stopped and `run` throws. */
+  #crash(error: unknown): void {
+    if (this.#over.signal.aborted) return;
+    this.#end();
+    this.#run?.reject(error);
+    for (const held of this.#held) held.stop("the worker failed");
   }
 
-  #wake(): void {
-    for (const waker of this.#wakers) waker();
-  }
-
-  /** Resolves at the next change, or at `until`. */
-  #change(until = Infinity): Promise<void> {
-    return new Promise((resolve) => {
-      const done = () => {
-        clearTimeout(timer);
-        this.#wakers.delete(done);
-        resolve();
-      };
-      const timer = setTimeout(done, Math.min(Math.max(until - performance.now(), 0), 60_000));
-      this.#wakers.add(done);
-    });
-  }
-
-  async #tell(method: string, rest: string): Promise<void> {
-    const path = `/v1/workers/${encodeURIComponent(this.id)}${rest}`;
-    // Whoever cannot be told finds out when the leases end.
-    for (const _ of this.#client.servers) {
+  async #tell(method: string, suffix: string): Promise<void> {
+    const path = `/v1/workers/${encodeURIComponent(this.id)}${suffix}`;
+    // If no node responds, the leases end by themselves. One attempt more covers a leader that is not among the servers.
+    for (let attempt = 0; attempt <= this.#client.servers.length; attempt++) {
       const error = await this.#client.call(method, path, {}, 3_000).catch((error: unknown) => error);
       if (!(error instanceof Unavailable)) return;
     }
   }
 
-  async #claim(): Promise<void> {
-    const { kinds, labels, lease = 0, stopGrace = 5_000 } = this.#options;
-    let backoff = new Backoff();
-    let request_id = randomBytes(16).toString("hex");
-    while (!this.#isDraining) {
-      const max = Math.min(this.#slots - this.#running, 1_000);
-      if (max <= 0) {
-        await this.#change();
-        continue;
-      }
-      const wait_ms = Math.floor(Math.min(20_000, lease / 3));
-      const body = { worker_id: this.id, request_id, queues: this.#queues, max, lease_ms: lease, wait_ms, kinds, labels };
-      const sent = performance.now();
-      let pause: number;
+  /** Runs `#step` once after the current microtasks, so that jobs that end together are reported together. */
+  #changed(): void {
+    if (this.#isScheduled || !this.#run) return;
+    this.#isScheduled = true;
+    process.nextTick(() => {
+      this.#isScheduled = false;
       try {
-        const answer = await this.#client.call<ClaimResult>("POST", "/v1/leases:claim", { body }, 5_000);
-        backoff = new Backoff();
-        request_id = randomBytes(16).toString("hex");
-        pause = answer.poll_after_ms;
-        for (const lease of answer.leases) void this.#attend(new Held(lease, sent, answer.server_time, stopGrace));
-        if (answer.drain) this.drain();
+        if (!this.#over.signal.aborted) this.#step(performance.now());
       } catch (error) {
-        if (!(error instanceof Unavailable)) {
-          this.#log.error(`the server refuses the claim; this worker stops: ${error}`);
-          this.#refusal = error as Refused;
-          return this.drain();
-        }
-        // With the same request id: if the claim arrived, its leases come again.
-        pause = backoff.next(error.retryAfter);
-        this.#log.warn(`claim failed; trying again in ${Math.round(pause)} ms: ${error.message}`);
+        this.#crash(error);
       }
-      await this.#pause(pause);
+    });
+  }
+
+  #step(now: number): void {
+    if (this.#isDraining && this.#lastClaimUntil === Infinity) {
+      this.#lastClaimUntil = now + LAST_CLAIM_MS;
+      // Ends a waiting claim, so that nothing is granted to a worker that is gone.
+      if (this.#claims > 0) this.#tell("POST", ":drain").catch((error: unknown) => this.#crash(error));
     }
+    this.#startJobs(now);
+    const oldest = this.#waiting.find((held) => held.isPrefetched);
+    if (oldest) this.#alarm.set(oldest.receivedAt + HOLD_MS);
+    if (now < this.#outbox.retryAt) {
+      this.#alarm.set(this.#outbox.retryAt);
+    } else {
+      while (!this.#isDraining && this.#startClaim(now));
+      // The reports wait only for a claim that is sure to come soon.
+      const isClaimNear = !this.#isDraining && !this.#isPolling && !this.#outbox.isFull && (this.#claims > 0 || oldest);
+      if (!isClaimNear) this.#outbox.send();
+    }
+    if (!this.#isDraining || this.#held.size > 0) return;
+    if (this.#claims > 0 && now < this.#lastClaimUntil) return this.#alarm.set(this.#lastClaimUntil);
+    this.#end();
+    this.#run?.resolve();
   }
 
-  async #pause(ms: number): Promise<void> {
-    const end = performance.now() + ms;
-    while (performance.now() < end && !this.#isDraining) await this.#change(end);
+  /** Starts a claim if there is room for more jobs. */
+  #startClaim(now: number): boolean {
+    const prefetch = this.#hasBacklog ? this.#prefetch.count : 0;
+    // With two claims in flight, the server fills one while the worker runs the jobs of the other.
+    const claimsMax = prefetch >= this.#slots && !this.#isPolling ? 2 : 1;
+    if (this.#claims >= claimsMax || this.#outbox.isFull) return false;
+    const share = Math.ceil((this.#slots + prefetch) / claimsMax);
+    const room = this.#slots + prefetch - this.#running - this.#waiting.length - this.#asked;
+    // While the slots have work in reserve, a few large claims cost less than many small ones.
+    const hasReserve = this.#claims > 0 || (prefetch > 0 && this.#waiting.length > 0);
+    if (room < (hasReserve ? share / 2 : 1) && this.#unanswered.length === 0) return false;
+    if (now < this.#pollAt) {
+      this.#alarm.set(this.#pollAt);
+      return false;
+    }
+    const reports = this.#outbox.takeForClaim();
+    // A claim waits only for free slots, because the jobs that arrive later may be slow. It also delays its reports' results.
+    const waits = prefetch === 0 && reports.length === 0 && room > 0;
+    const max = Math.max(Math.min(room, share, CLAIM_LEASES_MAX), 1);
+    this.#claim(max, waits, reports).catch((error: unknown) => this.#crash(error));
+    return true;
   }
 
-  /** One lease from grant to report. */
-  async #attend(held: Held): Promise<void> {
-    const key = `${held.lease.execution_id} ${held.lease.attempt} ${held.lease.fencing_token}`;
-    if (this.#held.has(key)) return;
-    this.#held.set(key, held);
-    this.#running += 1;
-    this.#wake();
-    while (!held.isConfirmed && !held.isLost && performance.now() < held.deadline) await this.#change(held.deadline);
-    let report: Partial<ReportItem> | undefined;
-    if (this.#isDraining) report = { action: "release", reason: "the worker is stopping" };
-    else if (held.isConfirmed && !held.isLost) report = await this.#outcome(held);
-    this.#running -= 1;
-    this.#wake();
-    if (report && !held.isLost) await this.#report(held, { ...report, ...held.reference } as ReportItem);
-    this.#held.delete(key);
-    this.#wake();
+  #nextIdentity(): ClaimIdentity {
+    const queues = this.#queues;
+    if (this.#options.rotateQueues) this.#queues = [...queues.slice(1), ...queues.slice(0, 1)];
+    return { request_id: `${this.id.slice(-8)}-${randomUUID()}`, queues };
   }
 
-  async #outcome(held: Held): Promise<Partial<ReportItem>> {
-    const job: Job = { ...held.lease, setProgress: (progress) => void (held.progress = progress) };
+  async #claim(max: number, waits: boolean, reported: Held[]): Promise<void> {
+    const { kinds, labels } = this.#options;
+    const identity = this.#unanswered.pop() ?? this.#nextIdentity();
+    const wait_ms = waits ? Math.floor(Math.min(20_000, this.#lease / 3)) : 0;
+    const reports = reported.length > 0 ? reported.map((held) => held.report!) : undefined;
+    const body: Claim = {
+      worker_id: this.id,
+      ...identity,
+      max,
+      lease_ms: this.#lease,
+      wait_ms,
+      kinds,
+      labels,
+      reports,
+    };
+    this.#claims += 1;
+    this.#asked += max;
+    this.#isPolling = waits;
+    const sentAt = performance.now();
     try {
-      return { action: "complete", result: kept(await this.#handler(job, held.abort.signal)) };
-    } catch (thrown) {
-      const error = thrown instanceof Error ? thrown : new Error(String(thrown));
-      if (error instanceof GiveBack) {
-        return { action: "release", delay_ms: millis(error.ms, 86_400_000), reason: error.message.slice(0, 250) };
-      }
-      const stopped = held.abort.signal.reason as Stopped | undefined;
-      if (stopped?.message === "the worker was stopped") return { action: "release", reason: "shutdown" };
-      this.#log.warn(`${job.kind} ${job.execution_id} failed, attempt ${job.attempt}:`, error);
-      return {
-        action: "fail",
-        error: { type: error.name.slice(0, 128) || "Error", message: error.message.slice(0, 4_000) },
-        retryable: !(error instanceof NotRetryable),
-        retry_in_ms: error instanceof RetryIn ? millis(error.ms, 2_592_000_000) : null,
-      };
-    }
-  }
-
-  /** Until the server has answered, or a minute after the lease is over. */
-  async #report(held: Held, item: ReportItem): Promise<void> {
-    const body = { worker_id: this.id, leases: [item] };
-    for (const backoff = new Backoff(); performance.now() < held.deadline + KEPT_AFTER; ) {
-      held.isReporting = true;
-      try {
-        const answer = await this.#client.call<ReportResults>("POST", "/v1/leases:report", { body }, 10_000);
-        const result = answer.results[0];
-        if (result?.status !== "ok") this.#log.warn(`the report of ${item.execution_id} came too late: ${result?.reason}`);
-        if (answer.drain) this.drain();
-        return;
-      } catch (error) {
-        if (!(error instanceof Unavailable)) return this.#log.error(`the report of ${item.execution_id} was refused: ${error}`);
-        const pause = backoff.next(error.retryAfter);
-        this.#log.warn(`report failed; trying again in ${Math.round(pause)} ms: ${error.message}`);
-        held.isReporting = false;
-        this.#wake();
-        const end = performance.now() + pause;
-        while (performance.now() < end) await this.#change(end);
-      }
-    }
-    this.#log.error(`the report of ${item.execution_id} was given up`);
-  }
-
-  /** Renews every third of a lease, and tells jobs to stop when their time is over. */
-  async #renew(): Promise<void> {
-    const backoff = new Backoff();
-    while (!this.#isOver) {
-      const now = performance.now();
-      let next = Infinity;
-      for (const held of this.#held.values()) {
-        const [stopAt, why] = held.stopAt();
-        if (stopAt <= now) held.stop(why);
-        else next = Math.min(next, stopAt);
-        if (held.wantsRenewal) next = Math.min(next, held.renewAt);
-      }
-      if (next > now) {
-        await this.#change(next);
-        continue;
-      }
-      // Those that are soon due travel along.
-      const due = [...this.#held.values()].filter((h) => h.wantsRenewal && h.renewAt <= now + h.length / 10);
-      if (due.length > 0) await this.#renewNow(due.slice(0, 1_000), backoff);
-    }
-  }
-
-  async #renewNow(due: Held[], backoff: Backoff): Promise<void> {
-    const leases = due.map((held) => ({ ...held.reference, progress: held.progress }));
-    const body = { worker_id: this.id, leases };
-    const sent = performance.now();
-    // A sixth of the lease, so that there are several tries.
-    const within = Math.max(Math.min(...due.map((held) => held.length)) / 6, 150);
-    try {
-      const answer = await this.#client.call<ReportResults>("POST", "/v1/leases:renew", { body }, within);
-      backoff.failures = 0;
-      due.forEach((held, i) => {
-        const result = answer.results[i];
-        if (result?.status === "ok") {
-          held.renewed(sent, answer.server_time);
-          if (held.progress === leases[i]?.progress) held.progress = null;
-          if (result.cancel_requested) held.stop("a cancel was requested");
-        } else if (!held.isReporting) {
-          held.isLost = true;
-          held.stop(`the lease was lost (${result?.reason})`);
-        }
-      });
-      this.#wake();
+      const response = await this.#client.call<ClaimResult>(
+        "POST",
+        "/v1/leases:claim",
+        { body, signal: this.#over.signal },
+        5_000,
+      );
+      if (this.#over.signal.aborted) return;
+      this.#outbox.delivered(reported, response.reports);
+      this.#hasBacklog = response.leases.length >= Math.min(max, this.#slots);
+      if (waits) this.#pollAt = performance.now() + response.poll_after_ms;
+      if (response.drain) this.drain();
+      this.#receive(response, sentAt);
     } catch (error) {
-      if (!(error instanceof PunctualError)) throw error;
-      const pause = backoff.next(error instanceof Unavailable ? error.retryAfter : undefined);
-      this.#log.warn(`${due.length} leases could not be renewed: ${error.message}`);
-      for (const held of due) held.renewAt = performance.now() + Math.min(pause, held.length / 6);
+      if (!(error instanceof Unavailable || error instanceof Refused)) throw error;
+      this.#unanswered.push(identity);
+      if (error instanceof Unavailable || reports) return this.#outbox.failed("claim", reported, error);
+      this.#log.error(`the server rejects the worker's claim, so the worker stops: ${error}`);
+      this.#refusal = error;
+      this.drain();
+    } finally {
+      this.#claims -= 1;
+      this.#asked -= max;
+      if (waits) this.#isPolling = false;
+      this.#changed();
     }
   }
-}
 
-/** The result as the server takes it. The work is done: one that is too long must not make it a failure. */
-function kept(result: unknown): unknown {
-  let text: string;
-  try {
-    text = JSON.stringify(result ?? null);
-  } catch (error) {
-    throw new NotRetryable(`the result cannot be written as JSON: ${error}`);
+  #receive({ leases, server_time }: ClaimResult, sentAt: number): void {
+    const now = performance.now();
+    const serverTime = Date.parse(server_time ?? "");
+    for (const lease of leases) {
+      const held = new Held(lease, sentAt, now, serverTime, this.#options.stopGrace ?? 5_000);
+      held.isPrefetched = this.#running + this.#waiting.length >= this.#slots;
+      this.#held.add(held);
+      this.#waiting.push(held);
+      this.#prefetch.claimed(held);
+      this.#renewals.watch(held);
+    }
   }
-  const bytes = Buffer.byteLength(text ?? "null");
-  return bytes <= RESULT_MAX ? (result ?? null) : { result_left_out: true, bytes, max: RESULT_MAX };
+
+  /** Starts waiting jobs in the free slots, and gives up those that must not start. */
+  #startJobs(now: number): void {
+    if (this.#waiting.length === 0) return;
+    const waiting = this.#waiting;
+    this.#waiting = [];
+    for (const held of waiting) {
+      if (this.#discard(held, now)) continue;
+      if (held.isConfirmed && this.#running < this.#slots) this.#startSlot(held);
+      else this.#waiting.push(held);
+    }
+  }
+
+  /** Drops or releases a waiting lease if its job must not start. */
+  #discard(held: Held, now: number): boolean {
+    if (held.isLost || now >= held.deadline) return this.#held.delete(held);
+    let reason: string;
+    if (this.#isDraining) reason = "the worker is stopping";
+    else if (held.isPrefetched && now >= held.receivedAt + HOLD_MS) reason = "prefetched, but no slot became free";
+    else if (held.stopped && held.isPrefetched) reason = held.stopped.message;
+    else return false;
+    this.#prefetch.reset();
+    this.#outbox.add(held, { ...held.reference, action: "release", reason });
+    return true;
+  }
+
+  #startSlot(first: Held): void {
+    this.#running += 1;
+    first.state = "running";
+    // In a microtask, so that a handler never runs in the middle of `#step`.
+    queueMicrotask(() => void this.#runSlot(first).catch((error: unknown) => this.#crash(error)));
+  }
+
+  /** Runs one job after another for as long as leases are waiting. */
+  async #runSlot(first: Held): Promise<void> {
+    let now = performance.now();
+    for (let next: Held | undefined = first; next && !this.#over.signal.aborted; next = this.#takeNext(now)) {
+      const held = next;
+      held.state = "running";
+      const job = held.lease as Job;
+      job.setProgress = (progress) => void (held.progress = checkedProgress(progress));
+      let outcome: unknown;
+      let hasFailed = false;
+      try {
+        outcome = await this.#invoke(job, held);
+      } catch (thrown) {
+        outcome = thrown;
+        hasFailed = true;
+      }
+      const startedAt = now;
+      now = performance.now();
+      this.#prefetch.finished(now - startedAt);
+      if (held.isLost) this.#held.delete(held);
+      else if (hasFailed) this.#reportFailure(held, outcome);
+      else this.#reportSuccess(held, outcome);
+      this.#changed();
+    }
+    this.#running -= 1;
+  }
+
+  #takeNext(now: number): Held | undefined {
+    while (this.#waiting[0]?.isConfirmed) {
+      const held = this.#waiting.shift()!;
+      if (!this.#discard(held, now)) return held;
+    }
+    return undefined;
+  }
+
+  #reportSuccess(held: Held, returned: unknown): void {
+    const { execution_id, attempt, fencing_token } = held.reference;
+    const { value, bytes, problem } = storedResult(returned);
+    if (problem)
+      this.#log.warn(`${held.lease.kind} ${execution_id} succeeded, but its result was left out: ${problem}`);
+    this.#outbox.add(held, { execution_id, attempt, fencing_token, action: "complete", result: value }, bytes);
+  }
+
+  #reportFailure(held: Held, thrown: unknown): void {
+    const { reference } = held;
+    let report: ReportItem;
+    if (thrown instanceof GiveBack) {
+      report = {
+        ...reference,
+        action: "release",
+        delay_ms: clamp(thrown.ms, 86_400_000),
+        reason: cut(String(thrown.message), 1_000),
+      };
+    } else if (held.stopped?.message === STOPPED) {
+      report = { ...reference, action: "release", reason: "shutdown" };
+    } else {
+      const error = storedError(thrown);
+      const retry_in_ms = thrown instanceof RetryIn ? clamp(thrown.ms, 2_592_000_000) : undefined;
+      report = { ...reference, action: "fail", error, retryable: !(thrown instanceof NotRetryable), retry_in_ms };
+      const heading = `${held.lease.kind} ${reference.execution_id} failed, attempt ${reference.attempt}:`;
+      try {
+        this.#log.warn(heading, thrown);
+      } catch {
+        // A logger that encodes its arguments can fail on one job's error.
+        this.#log.warn(heading, error.message);
+      }
+    }
+    this.#outbox.add(held, report, 16_384);
+  }
 }
 
-function millis(ms: number, most: number): number {
-  return Math.round(Math.min(Math.max(ms, 0), most));
-}
-
-/** Milliseconds between two instants of the server. */
-function until(instant: string | null, serverTime: string | null): number {
-  return instant && serverTime ? Date.parse(instant) - Date.parse(serverTime) : Infinity;
+function clamp(ms: number, max: number): number {
+  return Math.round(Math.min(Math.max(Number(ms) || 0, 0), max));
 }

@@ -1,0 +1,161 @@
+/**
+ * Sends requests to a cluster: chooses the node, retries, and turns responses into values or errors.
+ *
+ * Retrying is safe because every POST carries an idempotency key or a request id, and other methods are idempotent.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type { Problem } from "./calls.js";
+import { Backoff, errorOf, notPunctual, Unavailable, type Refused } from "./errors.js";
+import { decode, isObject } from "./json.js";
+import { authoritiesOf, originOf, serversOf, tokenOf, type ClientOptions } from "./settings.js";
+import { transportFor, type HttpRequest, type HttpResponse, type Transport } from "./transport.js";
+
+const ATTEMPT_MS = 10_000;
+const PROBE_MS = 2_000;
+/** How long requests go through other nodes after the leader's own address failed. */
+const AVOID_MS = 30_000;
+const AVOIDED_MAX = 64;
+
+export interface Timing {
+  /** When to give up, on the clock of `performance.now()`. */
+  deadline: number;
+  /** How long the server was asked to hold the request. */
+  wait?: number;
+  /** Make one attempt only. */
+  once?: boolean;
+}
+
+export class Connection {
+  readonly servers: readonly string[];
+  readonly #transport: Transport;
+  readonly #headers: Record<string, string> = { accept: "application/json", "user-agent": "punctual-typescript" };
+  readonly #followsLeader: boolean;
+  readonly #avoidedUntil = new Map<string, number>();
+  /** Where requests go: one of `servers`, or the leader. */
+  #current: string;
+  #index = 0;
+
+  constructor(options: ClientOptions) {
+    this.servers = serversOf(options);
+    this.#current = this.servers[0]!;
+    this.#followsLeader = options.followLeader ?? true;
+    const usesTls = this.servers.some((server) => server.startsWith("https:"));
+    this.#transport = transportFor(options.fetch, usesTls ? authoritiesOf(options) : undefined);
+    const token = tokenOf(options);
+    if (token) this.#headers["authorization"] = `Bearer ${token}`;
+  }
+
+  /** Returns the decoded body of the response. */
+  async send(request: HttpRequest, { deadline, wait = 0, once = false }: Timing): Promise<unknown> {
+    const headers = { ...this.#headers, ...request.headers };
+    if (this.#headers["authorization"]) headers["authorization"] = this.#headers["authorization"];
+    if (request.body !== undefined) headers["content-type"] = "application/json";
+    const backoff = new Backoff();
+    for (let failedNodes = 0; ;) {
+      request.signal?.throwIfAborted();
+      const origin = this.#current;
+      const timeout = Math.max(Math.min(deadline - performance.now(), wait + ATTEMPT_MS), 10);
+      try {
+        const response = await this.#transport(origin, { ...request, headers }, timeout);
+        const value = valueOf(origin, request, response);
+        const leader = response.header("x-leader");
+        if (leader && this.#followsLeader) this.#follow(leader, origin);
+        return value;
+      } catch (error) {
+        request.signal?.throwIfAborted();
+        if (!(error instanceof Unavailable)) throw error;
+        if (error.elsewhere) this.#leave(origin);
+        if (once) throw error;
+        if (error.elsewhere && this.servers.includes(origin)) failedNodes += 1;
+        let pause = 0;
+        if (!error.elsewhere || failedNodes >= this.servers.length) {
+          failedNodes = 0;
+          pause = backoff.next(error.retryAfter);
+        }
+        if (performance.now() + pause >= deadline) throw error;
+        // An abort ends the pause early and is thrown at the top of the loop.
+        await sleep(pause, undefined, { signal: request.signal }).catch(() => undefined);
+      }
+    }
+  }
+
+  #leave(origin: string): void {
+    this.#avoid(origin);
+    if (this.#current !== origin) return; // Another request has already moved on.
+    if (this.servers.includes(origin)) this.#index = (this.#index + 1) % this.servers.length;
+    this.#current = this.servers[this.#index]!;
+  }
+
+  #avoid(origin: string): void {
+    if (this.#avoidedUntil.size >= AVOIDED_MAX) this.#avoidedUntil.clear();
+    this.#avoidedUntil.set(origin, performance.now() + AVOID_MS);
+  }
+
+  /** Switches to the leader that `via` forwarded a request to. */
+  #follow(address: string, via: string): void {
+    let leader: string;
+    try {
+      // A leader without an `api_url` is named by its node id.
+      if (!address.includes("://")) return;
+      leader = originOf(address);
+    } catch {
+      return;
+    }
+    if (leader === this.#current || performance.now() < (this.#avoidedUntil.get(leader) ?? 0)) return;
+    if (this.servers.includes(leader)) {
+      this.#index = this.servers.indexOf(leader);
+      this.#current = leader;
+    } else if (this.#headers["authorization"] && mayProbe(leader, via)) {
+      this.#avoid(leader); // Keeps other responses from starting the same probe.
+      void this.#probe(leader);
+    }
+  }
+
+  /** Behind a proxy or a tunnel, the leader's address may lead nowhere or to another cluster, which would reject the token. */
+  async #probe(leader: string): Promise<void> {
+    const request = { method: "GET", target: "/v1/cluster?consistency=stale", headers: this.#headers, body: undefined };
+    try {
+      const body = decode((await this.#transport(leader, request, PROBE_MS)).text);
+      // A worker's token is valid but may not read the cluster.
+      if (isObject(body) && (Array.isArray(body["members"]) || body["code"] === "forbidden")) this.#current = leader;
+    } catch {
+      // The configured servers keep forwarding.
+    }
+  }
+}
+
+/** The token must not leave TLS, and a remote node's loopback address is not this machine's. */
+function mayProbe(leader: string, via: string): boolean {
+  const isLocal = (origin: string): boolean =>
+    /^https?:\/\/(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])(:|$)/.test(origin);
+  return leader.startsWith("https:") === via.startsWith("https:") && isLocal(leader) === isLocal(via);
+}
+
+function valueOf(origin: string, request: HttpRequest, response: HttpResponse): unknown {
+  const { status, text } = response;
+  if (status >= 300 && status < 400) {
+    const location = response.header("location") ?? "another address";
+    throw notPunctual(status, `${origin} redirects to ${location}; set the server to the address that serves the API`);
+  }
+  let value: unknown = null;
+  try {
+    value = decode(text);
+  } catch {
+    // Reported below, with the start of the body.
+  }
+  // Paths outside /v1/, such as /metrics, do not return JSON.
+  const mayBeEmpty = status === 204 || !request.target.startsWith("/v1/");
+  if (status < 300 && (isObject(value) || mayBeEmpty)) return value;
+  if (status < 300) throw unexpected(origin, response);
+  const problem =
+    isObject(value) && "code" in value ? (value as unknown as Problem) : unexpected(origin, response).problem;
+  throw errorOf(origin, status, problem, response.header("retry-after"));
+}
+
+function unexpected(origin: string, { status, text }: HttpResponse): Refused {
+  return notPunctual(
+    status,
+    `${origin} responded ${status} without the expected JSON; is it a Punctual server? ${text.trim().slice(0, 200)}`,
+  );
+}

@@ -1,0 +1,103 @@
+/**
+ * The state and the timing of one lease that a worker holds.
+ *
+ * All times are monotonic. A lease counts from when its claim or renewal was sent, so it ends here before it ends on the
+ * server, whatever the network does.
+ */
+import type { Lease, LeaseRef, ReportItem } from "./calls.js";
+import { Stopped } from "./job.js";
+
+export class Held {
+  readonly lease: Lease;
+  /** Copied, because the handler may modify its job. */
+  readonly reference: LeaseRef;
+  readonly receivedAt: number;
+  state: "waiting" | "running" | "reporting" = "waiting";
+  /** No slot was free for it when it arrived. */
+  isPrefetched = false;
+  /** False while the start of the lease is unknown because its claim waited long. A renewal confirms it. */
+  isConfirmed: boolean;
+  isLost = false;
+  /** Progress that the server does not have yet. */
+  progress: unknown = undefined;
+  report: ReportItem | undefined = undefined;
+  reportBytes = 0;
+  /** The report was in a rejected request, so it is sent on its own to find the cause. */
+  isSuspect = false;
+  stopped: Stopped | undefined = undefined;
+  renewAt: number;
+  deadline: number;
+  length: number;
+  readonly #leaseMs: number;
+  readonly #grace: number;
+  readonly #timeLimitGrace: number;
+  readonly #timeLimitAt: number;
+  #controller: AbortController | undefined = undefined;
+
+  /** `serverTime` is the server's clock in the claim's response, in milliseconds since 1970. */
+  constructor(lease: Lease, sentAt: number, receivedAt: number, serverTime: number, grace: number) {
+    this.lease = lease;
+    this.reference = { execution_id: lease.execution_id, attempt: lease.attempt, fencing_token: lease.fencing_token };
+    this.receivedAt = receivedAt;
+    const left = lease.expires_in_ms;
+    const untilLimit = lease.deadline_at ? Date.parse(lease.deadline_at) - serverTime : NaN;
+    const limit = Number.isNaN(untilLimit) ? Infinity : untilLimit;
+    // `expires_in_ms` is cut short by a time limit, but the lease itself is not.
+    this.length = limit <= left ? lease.lease_ms : left;
+    this.#leaseMs = lease.lease_ms;
+    this.#grace = grace;
+    this.#timeLimitGrace = limit / 10;
+    this.#timeLimitAt = receivedAt + limit;
+    this.isConfirmed = receivedAt - sentAt <= left / 3;
+    this.renewAt = this.isConfirmed ? sentAt + this.length / 3 : receivedAt;
+    this.deadline = this.isConfirmed ? sentAt + 0.9 * this.length : receivedAt + left;
+  }
+
+  /** Created on first use, because a signal costs more CPU time than the rest of a short job. */
+  get signal(): AbortSignal {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      if (this.stopped) this.#controller.abort(this.stopped);
+    }
+    return this.#controller.signal;
+  }
+
+  get timeLimit(): number {
+    return this.#timeLimitAt - this.receivedAt;
+  }
+
+  /** When the job is told to stop, unless a renewal comes first. */
+  get stopAt(): number {
+    return Math.min(this.#timeUpAt, this.deadline - this.#leaseGrace);
+  }
+
+  get #leaseGrace(): number {
+    return Math.min(this.#grace, this.length / 5);
+  }
+
+  get #timeUpAt(): number {
+    return this.#timeLimitAt - Math.min(this.#leaseGrace, this.#timeLimitGrace);
+  }
+
+  /** Stops the job because `stopAt` has passed. */
+  expire(): void {
+    this.stop(
+      this.stopAt === this.#timeUpAt
+        ? "the attempt's time is up"
+        : "the lease could not be renewed and was about to end",
+    );
+  }
+
+  stop(reason: string): void {
+    if (this.stopped) return;
+    this.stopped = new Stopped(reason);
+    this.#controller?.abort(this.stopped);
+  }
+
+  renewed(sentAt: number): void {
+    this.length = this.#leaseMs;
+    this.renewAt = sentAt + this.length / 3;
+    this.deadline = sentAt + 0.9 * this.length;
+    this.isConfirmed = true;
+  }
+}

@@ -1,0 +1,139 @@
+/** What a handler receives, and how its return value or exception becomes a report that the server accepts. */
+import type { Lease, WorkerError } from "./calls.js";
+import { decode, encodeStored } from "./json.js";
+
+const RESULT_BYTES_MAX = 65_536;
+const PROGRESS_BYTES_MAX = 16_384;
+/** The server drops `details` from an error above 16 KiB. The margin covers the fields that it adds. */
+const ERROR_BYTES_MAX = 16_000;
+const ERROR_TYPE_BYTES_MAX = 128;
+const MESSAGE_BYTES_MAX = 8_000;
+const CAUSES_MAX = 5;
+
+/** Fails the job without a retry. */
+export class NotRetryable extends Error {
+  override name = "NotRetryable";
+}
+
+/** Fails the attempt and retries after `ms` milliseconds instead of the retry policy's delay. */
+export class RetryIn extends Error {
+  override name = "RetryIn";
+  readonly ms: number;
+  constructor(ms: number, message = `to be tried again in ${ms} ms`) {
+    super(message);
+    this.ms = ms;
+  }
+}
+
+/** Returns the job to its queue without spending an attempt. It can run again after `ms` milliseconds. */
+export class GiveBack extends Error {
+  override name = "GiveBack";
+  readonly ms: number;
+  constructor(ms = 0, message = "given back") {
+    super(message);
+    this.ms = ms;
+  }
+}
+
+/** The reason of a job's aborted signal. */
+export class Stopped extends Error {
+  override name = "Stopped";
+}
+
+/* eslint-disable @typescript-eslint/no-explicit-any -- an untyped handler reads its payload freely */
+
+/** One attempt of an execution. Pass `fencing_token` to every system that the job writes to. */
+export interface Job<Payload = any> extends Lease {
+  payload: Payload;
+  /**
+   * Saves progress with the next lease renewal; a later attempt finds it in `progress`.
+   * Throws if the value cannot be encoded as at most 16 KiB of JSON.
+   */
+  setProgress(progress: unknown): void;
+}
+
+/**
+ * Runs a job. The return value is stored as the result, and an exception fails the attempt. `signal` is aborted when the job
+ * is cancelled, its time limit is reached, its lease is lost, or the worker is stopped.
+ */
+export type Handler<Payload = any> = (job: Job<Payload>, signal: AbortSignal) => unknown;
+
+/* eslint-enable @typescript-eslint/no-explicit-any */
+
+/** A copy of a progress value. Throws in the job that set it, because the server would reject the renewal of all jobs. */
+export function checkedProgress(progress: unknown): unknown {
+  let text: string;
+  try {
+    text = encodeStored(progress);
+  } catch (cause) {
+    throw new TypeError(`the progress cannot be encoded as JSON: ${textOf(cause)}`, { cause });
+  }
+  const bytes = Buffer.byteLength(text);
+  if (bytes > PROGRESS_BYTES_MAX)
+    throw new RangeError(`the progress has ${bytes} bytes of JSON, and the limit is ${PROGRESS_BYTES_MAX}`);
+  return decode(text);
+}
+
+/** A copy of a result and its size. The work is done, so a result that cannot be stored is replaced by a note. */
+export function storedResult(result: unknown): { value: unknown; bytes: number; problem?: string } {
+  if (result === undefined || result === null) return { value: undefined, bytes: 0 };
+  try {
+    const text = encodeStored(result);
+    const bytes = Buffer.byteLength(text);
+    if (bytes <= RESULT_BYTES_MAX) return { value: decode(text), bytes };
+    const problem = `it has ${bytes} bytes of JSON, and the limit is ${RESULT_BYTES_MAX}`;
+    return { value: { result_left_out: true, bytes, max: RESULT_BYTES_MAX }, bytes: 0, problem };
+  } catch (error) {
+    const problem = cut(`it cannot be encoded as JSON: ${textOf(error)}`, 500);
+    return { value: { result_left_out: true, reason: problem }, bytes: 500, problem };
+  }
+}
+
+/** Describes anything that a handler can throw, within the server's limits. */
+export function storedError(thrown: unknown): WorkerError {
+  const type = cut(field(thrown, "name") ?? "", ERROR_TYPE_BYTES_MAX) || "Error";
+  const message = cut(field(thrown, "message") ?? textOf(thrown), MESSAGE_BYTES_MAX);
+  const stack = stackOf(thrown, CAUSES_MAX);
+  if (!stack) return { type, message };
+  const room = ERROR_BYTES_MAX - Buffer.byteLength(JSON.stringify({ type, message }));
+  return { type, message, details: { stack: cut(stack, room) } };
+}
+
+function stackOf(thrown: unknown, causes: number): string {
+  const message = field(thrown, "message") ?? "";
+  // A stack starts with the message, and a long one would leave no room for the frames.
+  const stack = field(thrown, "stack")?.replace(message, () => cut(message, 1_000)) ?? "";
+  const cause = causes > 0 ? read(thrown, "cause") : undefined;
+  return cause === undefined ? stack : `${stack}\nCaused by: ${stackOf(cause, causes - 1) || textOf(cause)}`;
+}
+
+function read(thrown: unknown, name: string): unknown {
+  try {
+    return (thrown as Record<string, unknown> | null | undefined)?.[name];
+  } catch {
+    return undefined;
+  }
+}
+
+function field(thrown: unknown, name: string): string | undefined {
+  const value = read(thrown, name);
+  return typeof value === "string" ? value : undefined;
+}
+
+function textOf(value: unknown): string {
+  try {
+    return String(value);
+  } catch {
+    return "a value that cannot be converted to text";
+  }
+}
+
+/** The start of a text that takes at most `bytes` inside a JSON string. Half of a surrogate pair becomes U+FFFD. */
+export function cut(text: string, bytes: number): string {
+  for (let length = Math.min(text.length, bytes); ;) {
+    const start = Buffer.from(text.slice(0, length)).toString();
+    const size = Buffer.byteLength(JSON.stringify(start)) - 2;
+    if (size <= bytes) return start;
+    length = Math.floor((length * bytes) / size);
+  }
+}

@@ -1,0 +1,125 @@
+/** A worker's undelivered reports. They travel inside the next claim, or in a request of their own when no claim is due. */
+import type { ReportItem, ReportResult } from "./calls.js";
+import { Backoff, Refused, Unavailable } from "./errors.js";
+import type { Held } from "./held.js";
+import type { Session } from "./session.js";
+
+const REPORTS_MAX = 1_000;
+const REPORT_BYTES_MAX = 4 << 20;
+const REQUESTS_MAX = 2;
+/** How long a report is retried after its lease has ended. The server accepts the repeat of a report that it already has. */
+const KEPT_MS = 60_000;
+const INVALID_STATUSES = [400, 413, 422];
+
+export class Outbox {
+  /** No claim or report is sent before this time, because the last one failed. */
+  retryAt = 0;
+  readonly #session: Session;
+  readonly #backoff = new Backoff();
+  #queue: Held[] = [];
+  #requests = 0;
+
+  constructor(session: Session) {
+    this.#session = session;
+  }
+
+  /** More reports wait than one claim can carry, so the worker delivers them before it claims more work. */
+  get isFull(): boolean {
+    return this.#queue.length > REPORTS_MAX;
+  }
+
+  add(held: Held, report: ReportItem, bytes = 0): void {
+    held.state = "reporting";
+    held.report = report;
+    held.reportBytes = bytes;
+    this.#queue.push(held);
+  }
+
+  /** The caller must pass the result to `delivered` or `failed`. */
+  takeForClaim(): Held[] {
+    if (!this.#queue[0]?.isSuspect) return this.#take();
+    this.send();
+    return [];
+  }
+
+  #take(): Held[] {
+    let count = 0;
+    let bytes = 0;
+    for (const held of this.#queue) {
+      bytes += held.reportBytes;
+      if (held.isSuspect || count === REPORTS_MAX || bytes > REPORT_BYTES_MAX) break;
+      count += 1;
+    }
+    return this.#queue.splice(0, Math.max(count, 1));
+  }
+
+  /** Sends the queued reports without a claim. */
+  send(): void {
+    while (this.#queue.length > 0 && this.#requests < REQUESTS_MAX) this.#post(this.#take()).catch(this.#session.crash);
+  }
+
+  async #post(reported: Held[]): Promise<void> {
+    this.#requests += 1;
+    try {
+      const body = { worker_id: this.#session.id, leases: reported.map((held) => held.report) };
+      const response = await this.#session.post("/v1/leases:report", body, 10_000);
+      this.delivered(reported, response.results);
+      if (response.drain) this.#session.drain();
+    } catch (error) {
+      if (!(error instanceof Unavailable || error instanceof Refused)) throw error;
+      this.failed("report", reported, error);
+    } finally {
+      this.#requests -= 1;
+      this.#session.changed();
+    }
+  }
+
+  delivered(reported: Held[], results: ReportResult[]): void {
+    this.#backoff.failures = 0;
+    reported.forEach((held, i) => {
+      this.#session.held.delete(held);
+      const result = results[i];
+      if (result?.status !== "ok")
+        this.#session.log.warn(`the report of ${held.reference.execution_id} came too late: ${result?.reason}`);
+    });
+  }
+
+  /** Queues the reports of a failed request again. */
+  failed(request: "claim" | "report", reported: Held[], error: Unavailable | Refused): void {
+    const now = performance.now();
+    let again = reported;
+    if (error instanceof Refused && INVALID_STATUSES.includes(error.status)) {
+      again = reported.filter((held) => this.#narrowDown(held, error));
+    } else if (error instanceof Refused && error.status < 500 && error.code !== "not_punctual") {
+      // For example, the token was revoked. A claim may be rejected for a reason that does not apply to its reports.
+      again = reported.filter((held) => (held.isSuspect ? this.#giveUp(held, error) : (held.isSuspect = true)));
+    } else {
+      const pause = this.#backoff.next(error instanceof Unavailable ? error.retryAfter : undefined);
+      this.retryAt = Math.max(this.retryAt, now + pause);
+      this.#session.log.warn(`${request} failed; trying again in ${Math.round(pause)} ms: ${error.message}`);
+    }
+    this.#queue = again
+      .concat(this.#queue)
+      .filter((held) => now < held.deadline + KEPT_MS || this.#giveUp(held, error));
+  }
+
+  /** After a rejection, a report is first sent alone and then without the job's own data. Returns whether to send it again. */
+  #narrowDown(held: Held, error: Refused): boolean {
+    const { action, retryable, result, error: details, reason } = held.report!;
+    if (!held.isSuspect) return (held.isSuspect = true);
+    if (result === undefined && details === undefined && reason === undefined) return this.#giveUp(held, error);
+    this.#session.log.warn(
+      `the report of ${held.reference.execution_id} is sent again without its result or error: ${error}`,
+    );
+    held.report = { ...held.reference, action, retryable };
+    return true;
+  }
+
+  #giveUp(held: Held, error: Error): false {
+    this.#session.held.delete(held);
+    this.#session.log.error(
+      `the report of ${held.reference.execution_id} could not be delivered, so the job may run again: ${error}`,
+    );
+    return false;
+  }
+}

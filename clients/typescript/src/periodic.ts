@@ -1,0 +1,134 @@
+/**
+ * Synchronises an app's periodic tasks with the server's schedules, in the same way as the Python library.
+ *
+ * Labels on a schedule name its app, a hash of its definition, and the hashes that this definition replaced. During a rolling
+ * deploy, an old replica finds its own hash among the replaced ones and leaves the schedule alone. Every write is conditional,
+ * so any number of replicas can synchronise at once.
+ */
+import { createHash } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import type { Schedule } from "./calls.js";
+import { pages, type Client } from "./client.js";
+import { Backoff, PunctualError, Refused, Unavailable } from "./errors.js";
+import { encode } from "./json.js";
+import type { Log } from "./session.js";
+
+const APP = "punctual.app";
+const DEFINITION = "punctual.definition";
+const REPLACED = "punctual.replaced";
+const REPLACED_MAX = 8;
+const CONFLICTS_MAX = 20;
+const RECHECK_MS = 300_000;
+
+export interface SyncOptions {
+  /** Deletes this app's schedules that are no longer declared. Use it after a deploy has finished. */
+  prune?: boolean;
+  /** Also overwrites a newer version's definition, and a schedule that this app did not create. */
+  force?: boolean;
+}
+
+/** "deferred" means that a newer version wrote the schedule within the rollout window. */
+export type SyncOutcome = "created" | "updated" | "unchanged" | "deferred" | "deleted";
+
+/** A recheck only replaces another version's definition. It does not undo an operator's edit or deletion. */
+type Mode = "start" | "force" | "recheck";
+
+export class Schedules {
+  readonly declared = new Map<string, Schedule>();
+  readonly #host: { readonly client: Client; readonly tenant: string };
+  readonly #app: string;
+  readonly #rolloutWindow: number;
+
+  constructor(host: { readonly client: Client; readonly tenant: string }, app: string, rolloutWindow = 3_600_000) {
+    this.#host = host;
+    this.#app = app;
+    this.#rolloutWindow = rolloutWindow;
+  }
+
+  idOf(task: string): string {
+    return `${this.#app}.${task.toLowerCase().replace(/[:/]/g, ".")}`;
+  }
+
+  async sync(mode: Mode): Promise<Record<string, SyncOutcome>> {
+    const outcomes: Record<string, SyncOutcome> = {};
+    for (const [id, schedule] of this.declared) {
+      for (let attempt = 1; !outcomes[id]; attempt++) {
+        try {
+          outcomes[id] = await this.#write(id, schedule, mode);
+        } catch (error) {
+          // 412 means that another replica wrote first.
+          if (error instanceof Refused && error.status === 412 && attempt < CONFLICTS_MAX) continue;
+          if (error instanceof Refused) error.message = `schedule ${id}: ${error.message}`;
+          throw error;
+        }
+      }
+    }
+    return outcomes;
+  }
+
+  async prune(): Promise<Record<string, SyncOutcome>> {
+    const { client, tenant } = this.#host;
+    const outcomes: Record<string, SyncOutcome> = {};
+    const prefix = `${this.#app}.`;
+    for await (const { schedule_id, labels, revision } of pages((page) =>
+      client.listSchedules(tenant, { ...page, prefix }),
+    )) {
+      if (!schedule_id || this.declared.has(schedule_id) || labels?.[APP] !== this.#app) continue;
+      await client.deleteSchedule(tenant, schedule_id, { if_match: revision! }).catch(ignoreMissing);
+      outcomes[schedule_id] = "deleted";
+    }
+    return outcomes;
+  }
+
+  /** Checks regularly, so that after a rollback the version that still runs wins. Throws if the first sync is rejected. */
+  async keepInSync(log: Log, signal: AbortSignal): Promise<void> {
+    const backoff = new Backoff();
+    for (let mode: Mode = "start"; !signal.aborted;) {
+      let pause = Math.min(Math.max(this.#rolloutWindow, 1_000), RECHECK_MS);
+      try {
+        for (const [id, outcome] of Object.entries(await this.sync(mode))) {
+          if (outcome === "updated" || outcome === "deferred") log.info(`schedule ${id}: ${outcome}`);
+        }
+        mode = "recheck";
+      } catch (error) {
+        if (error instanceof Unavailable) pause = backoff.next(error.retryAfter);
+        else if (mode === "start") throw error;
+        log.warn(`the periodic tasks could not be synchronised; trying again in ${Math.round(pause)} ms: ${error}`);
+      }
+      await sleep(pause, undefined, { signal }).catch(() => undefined);
+    }
+  }
+
+  async #write(id: string, schedule: Schedule, mode: Mode): Promise<SyncOutcome> {
+    const { client, tenant } = this.#host;
+    const mine = createHash("sha256").update(encode(schedule)).digest("hex").slice(0, 12);
+    const labels: Record<string, string> = { ...schedule.labels, [APP]: this.#app, [DEFINITION]: mine };
+    const current = await client.getSchedule(tenant, id).catch(ignoreMissing);
+    if (!current) {
+      if (mode === "recheck") return "unchanged";
+      await client.putSchedule(tenant, id, { ...schedule, labels }, { if_none_match: "*" });
+      return "created";
+    }
+    const { [APP]: owner, [DEFINITION]: theirs = "", [REPLACED]: earlier = "" } = current.labels ?? {};
+    if (owner !== this.#app && mode !== "force") {
+      throw new PunctualError(
+        `schedule ${id} was not created by this app; rename the task, or take it over with syncSchedules({ force: true })`,
+      );
+    }
+    if (theirs === mine && mode === "recheck") return "unchanged";
+    const replaced = [theirs, ...earlier.split(" ")];
+    const age = Date.now() - Date.parse(current.status?.updated_at ?? "");
+    if (theirs !== mine && replaced.includes(mine) && mode !== "force" && age < this.#rolloutWindow) return "deferred";
+    const others = replaced.filter((hash) => hash && hash !== mine).slice(0, REPLACED_MAX);
+    if (others.length > 0) labels[REPLACED] = others.join(" ");
+    // A PUT keeps an operator's pause, and the server ignores one that changes nothing.
+    const written = await client.putSchedule(tenant, id, { ...schedule, labels }, { if_match: current.revision! });
+    return written.generation === current.generation ? "unchanged" : "updated";
+  }
+}
+
+function ignoreMissing(error: unknown): undefined {
+  if (error instanceof Refused && error.code === "schedule_not_found") return undefined;
+  throw error;
+}

@@ -1,0 +1,198 @@
+/** Test support without a server: records what an app enqueues, runs it inline, and builds jobs for calling a handler directly. */
+import type { App } from "./app.js";
+import type { CancelResult, Execution, ExecutionState, SubmitExecution } from "./calls.js";
+import { Client, type RequestParts } from "./client.js";
+import { PunctualError, Refused } from "./errors.js";
+import { checkedProgress, storedError, storedResult } from "./job.js";
+import { decode, encode } from "./json.js";
+import type { Task, TaskJob } from "./task.js";
+
+const ROUTE = /^\/v1\/tenants\/([^/]+)\/executions(?:\/([^/:]+)(:cancel)?)?$/;
+const RUNS_MAX = 10_000;
+
+/** A job with plausible values for every field that is not given. `setProgress` writes to `progress`. */
+export function makeJob<Payload = unknown>(
+  fields: Partial<Omit<TaskJob, "payload">> & { payload?: Payload } = {},
+): TaskJob & { payload: Payload } {
+  const job: TaskJob & { payload: Payload } = {
+    ...{ execution_id: "test-1", tenant: "default", queue: "default", kind: "test", cause: "submitted", labels: {} },
+    ...{ attempt: 1, max_attempts: 15, fencing_token: 1, lease_ms: 30_000, expires_in_ms: 30_000, lateness_ms: 0 },
+    ...{
+      schedule_id: null,
+      generation: null,
+      nominal_at: null,
+      due_at: null,
+      deadline_at: null,
+      lease_expires_at: null,
+    },
+    ...{ previous_error: null, progress: null, traceparent: null },
+    signal: new AbortController().signal,
+    setProgress: (progress) => void (job.progress = checkedProgress(progress)),
+    ...fields,
+    payload: fields.payload ?? ({} as Payload),
+  };
+  return job;
+}
+
+/** A submission that a `FakeClient` recorded. */
+export interface RecordedJob<Args = unknown> {
+  readonly id: string;
+  readonly tenant: string;
+  readonly task: string;
+  /** The payload after a round trip through JSON. */
+  readonly args: Args;
+  /** The request body, with `queue`, `delay` and the other options. */
+  readonly submission: SubmitExecution;
+  readonly idempotencyKey: string | undefined;
+  readonly traceparent: string | undefined;
+  state: ExecutionState;
+  result?: unknown;
+  /** What the handler threw. */
+  error?: unknown;
+}
+
+/**
+ * A client that stores submissions in memory. It also gets and cancels them, and honours unique and idempotency keys by
+ * returning the existing job. It does not apply the server's other validation, and any other request throws.
+ */
+export class FakeClient extends Client {
+  /** In the order of submission. */
+  readonly jobs: RecordedJob[] = [];
+  readonly #app: App | undefined;
+  readonly #runs = new WeakMap<RecordedJob, Promise<void>>();
+  #count = 0;
+
+  /** With an app, the client can run the recorded jobs. */
+  constructor(app?: App) {
+    super({ server: "http://fake.invalid", token: "" });
+    this.#app = app;
+  }
+
+  /** The recorded jobs of one task. */
+  enqueued<Args>(task: Task<Args, unknown> | string): RecordedJob<Args>[] {
+    const name = typeof task === "string" ? task : task.name;
+    return this.jobs.filter((job) => job.task === name) as RecordedJob<Args>[];
+  }
+
+  /** Runs each waiting job once, in order and without its delay, including jobs that they enqueue. Throws the first error. */
+  async runAll(): Promise<void> {
+    for (let runs = 0; runs < RUNS_MAX; runs++) {
+      const job = this.jobs.find((one) => one.state === "ready");
+      if (!job) return;
+      await this.#run(job);
+      if (job.state !== "succeeded") throw job.error;
+    }
+    throw new PunctualError(`runAll stopped after ${RUNS_MAX} jobs; does a task enqueue itself without end?`);
+  }
+
+  /** Forgets all recorded jobs. */
+  clear(): void {
+    this.jobs.length = 0;
+  }
+
+  override async call<T>(method: string, path: string, parts: RequestParts = {}): Promise<T> {
+    const [, tenant, id, cancel] = (ROUTE.exec(path) ?? []).map((part) => part && decodeURIComponent(part));
+    if (tenant && !id && method === "POST") return executionOf(this.#record(tenant, parts)) as T;
+    if (!id || method !== (cancel ? "POST" : "GET"))
+      throw new PunctualError(`FakeClient does not support ${method} ${path}`);
+    const job = this.jobs.find((one) => one.id === id && one.tenant === tenant);
+    if (!job) throw refusal(404, "execution_not_found", `no job with the id ${id} was recorded`);
+    if (cancel) return cancelled(job) as T;
+    // Waiting for a result runs the job, because no worker would.
+    const waits = (parts.query as { wait_ms?: number } | undefined)?.wait_ms;
+    if (waits && job.state !== "cancelled") await this.#run(job);
+    return executionOf(job) as T;
+  }
+
+  #record(tenant: string, { body, headers }: RequestParts): RecordedJob {
+    const submission = decode(encode(body)) as SubmitExecution;
+    const { unique } = submission;
+    const idempotencyKey = headers?.["idempotency-key"] ?? headers?.["Idempotency-Key"];
+    const jobs = this.jobs.filter((job) => job.tenant === tenant);
+    const repeated = idempotencyKey && jobs.find((job) => job.idempotencyKey === idempotencyKey);
+    if (repeated) return repeated;
+    const holder = unique && jobs.find((job) => job.submission.unique?.key === unique.key && isOpen(job));
+    if (holder) {
+      const policy = unique.on_conflict ?? "reject";
+      if (policy === "reject")
+        throw refusal(409, "unique_key_held", `the job ${holder.id} holds the unique key ${unique.key}`);
+      if (policy === "replace") cancelled(holder);
+      else if (policy !== "buffer_one" || holder.state === "ready") return holder;
+    }
+    const id = submission.execution_id ?? `test-${++this.#count}`;
+    const traceparent = headers?.["traceparent"];
+    const job: RecordedJob = {
+      id,
+      tenant,
+      task: submission.kind ?? "",
+      args: submission.payload,
+      submission,
+      idempotencyKey,
+      traceparent,
+      state: "ready",
+    };
+    this.jobs.push(job);
+    return job;
+  }
+
+  #run(job: RecordedJob): Promise<void> {
+    if (!this.#app) throw new PunctualError("this FakeClient cannot run jobs; create it with mockApp(app)");
+    if (!this.#runs.has(job)) this.#runs.set(job, execute(this.#app, job));
+    return this.#runs.get(job)!;
+  }
+}
+
+/** Replaces the app's client with a new `FakeClient`, and returns it. Call it before each test. */
+export function mockApp(app: App): FakeClient {
+  return (app.client = new FakeClient(app));
+}
+
+async function execute(app: App, job: RecordedJob): Promise<void> {
+  const { queue, labels, retry } = job.submission;
+  job.state = "leased";
+  try {
+    const fields = { execution_id: job.id, tenant: job.tenant, kind: job.task, traceparent: job.traceparent ?? null };
+    const options = { queue: queue ?? "default", labels: labels ?? {}, max_attempts: retry?.max_attempts ?? 15 };
+    job.result =
+      storedResult(await app.execute(makeJob({ ...fields, ...options, payload: structuredClone(job.args) }))).value ??
+      null;
+    job.state = "succeeded";
+  } catch (error) {
+    job.error = error;
+    job.state = "dead_lettered";
+  }
+}
+
+function isOpen(job: RecordedJob): boolean {
+  return job.state === "ready" || job.state === "leased";
+}
+
+function cancelled(job: RecordedJob): CancelResult {
+  const outcome = job.state === "ready" ? "cancelled" : isOpen(job) ? "requested" : "already_final";
+  if (job.state === "ready") job.state = "cancelled";
+  return { execution_id: job.id, outcome, state: job.state };
+}
+
+/** Only the fields that a fake can know. */
+function executionOf(job: RecordedJob): Partial<Omit<Execution, "attempts">> & { attempts: unknown[] } {
+  const { id, tenant, task, args, state, submission, result = null } = job;
+  return {
+    ...{ execution_id: id, tenant, kind: task, payload: args, state, result },
+    ...{ queue: submission.queue ?? "default", labels: submission.labels ?? {} },
+    finished_at: isOpen(job) ? null : new Date().toISOString(),
+    attempts: state === "dead_lettered" ? [{ attempt: 1, error: storedError(job.error) }] : [],
+  };
+}
+
+function refusal(status: number, code: string, detail: string): Refused {
+  return new Refused(status, {
+    status,
+    code,
+    detail,
+    title: detail,
+    errors: [],
+    request_id: "",
+    retryable: false,
+    type: "",
+  });
+}

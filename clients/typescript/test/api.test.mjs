@@ -1,0 +1,61 @@
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+
+import { breakingChanges } from "./api/compare.mjs";
+import { temporaryDirectory } from "./support/processes.mjs";
+
+const SAMPLE = `
+  export interface Input { name?: string | null; mode: "a" | "b"; tags: string[]; payload: any }
+  export interface Output { id: string; state: "x" | "y" }
+  export declare class Api { constructor(url?: string); send(input: Input, retries?: number): Promise<Output>; on(f: (out: Output) => void): void }
+  export declare function version(): string;`;
+const additions = [
+  ["tags: string[]", "tags: string[]; more?: number"],
+  ['"a" | "b"', '"a" | "b" | "c" | "d"'],
+  ["id: string;", "id: string; more: number;"],
+  ['"x" | "y"', '"x" | "y" | "z"'],
+  ["retries?: number", "retries?: number | string, more?: boolean"],
+  ["constructor", "close(): void; constructor"],
+];
+const breaks = [
+  ["export declare function version(): string;", ""],
+  ["export declare class Api { constructor(url?: string);", "export interface Api {"],
+  ["name?: string | null;", ""],
+  ["name?: string | null", "name?: string"],
+  ["name?:", "name:"],
+  ["tags: string[]", "tags: number[]"],
+  ["tags: string[]", "tags: string[]; more: number"],
+  ["payload: any", "payload: string"],
+  ['"a" | "b"', '"a"'],
+  ["id: string;", "id: string | null;"],
+  ["id: string;", "id?: string;"],
+  ["retries?:", "retries:"],
+  [", retries?: number", ""],
+  ["url?: string", "url: string"],
+  ["Promise<Output>", "Promise<void>"],
+  ["(out: Output) => void", "() => void"],
+];
+
+const directory = temporaryDirectory();
+function declarations(text, name) {
+  writeFileSync(join(directory, `${name}.d.mts`), text);
+  return join(directory, `${name}.d.mts`);
+}
+const edits = [...additions, ...breaks];
+const [library, ...samples] = breakingChanges([
+  ["api/released/index.d.ts", "../dist/index.d.ts"].map((path) => fileURLToPath(new URL(path, import.meta.url))),
+  ...edits.map(([from, to], i) => [declarations(SAMPLE, "sample"), declarations(SAMPLE.replace(from, to), i)]),
+]);
+
+test("the public API of release 0.1.0 is still there", () => {
+  assert.deepEqual(library, []);
+});
+
+test("the comparison passes additions, and fails removals and narrowed types", () => {
+  edits.forEach((edit, i) =>
+    assert.equal(samples[i].length > 0, breaks.includes(edit), `${edit.join(" -> ")}: ${samples[i]}`),
+  );
+});

@@ -1,0 +1,31 @@
+/** Compiled but never run: what the types must accept, and with `@ts-expect-error`, what they must reject. */
+import { App, type Job } from "punctual";
+import { makeJob, mockApp } from "punctual/testing";
+import { z } from "zod";
+
+const app = new App();
+
+const typed = app.task("typed", async ({ to }: { to: string }) => to.length);
+export const length: number = await (await typed.enqueue({ to: "ann" }, { runAt: new Date(), delay: 5 })).result();
+// @ts-expect-error wrong type
+await typed.enqueue({ to: 1 });
+// @ts-expect-error missing arguments
+await typed.enqueue();
+// @ts-expect-error unknown option
+await typed.enqueue({ to: "ann" }, { dely: 5 });
+
+const schema = z.object({ at: z.date(), count: z.number().default(1) });
+const validated = app.task("validated", { schema }, ({ at, count }, job) => at.getTime() + count + job.attempt);
+await validated.enqueue({ at: new Date() });
+// @ts-expect-error wrong type
+await validated.enqueue({ at: "today" });
+// @ts-expect-error the handler does not match the schema
+app.task("mismatched", { schema }, ({ at }: { at: string }) => at);
+
+await app.task("plain", { queue: "q" }, () => {}).enqueue();
+await app.periodic("nightly", "@daily", (job) => job.signal.aborted).enqueue();
+const remote = app.task<{ id: number }, string>("remote", { queue: "python" });
+export const text: string = await remote.handle("id").result();
+
+export const to: string | undefined = mockApp(app).enqueued(typed)[0]?.args.to;
+export const job: Job<{ to: string }> = makeJob({ payload: { to: "ann" }, attempt: 3 });
