@@ -1,0 +1,197 @@
+"""Compares the throughput of Punctual's client libraries with BullMQ, Celery and arq.
+
+Each run starts a fresh server on loopback that syncs to disk before every response. A driver submits 100-byte jobs one at a
+time, with 64 in flight. Then a worker with 16 slots runs them with an empty handler, while this program watches the server's
+count of unfinished jobs. The systems take turns in each round, and the table shows medians.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import os
+import signal
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Callable, NamedTuple
+
+import redis
+
+SAMPLE_SECONDS = 0.02
+PATIENCE_SECONDS = 60.0
+
+
+class System(NamedTuple):
+    name: str
+    is_node: bool
+    #: For a peer, the Redis commands whose results add up to its unfinished jobs.
+    backlog: tuple[str, ...] = ()
+
+
+SYSTEMS = [
+    System("punctual-client", True),
+    System("bullmq", True, ("LLEN bull:bench:wait", "LLEN bull:bench:active")),
+    System("punctual-app", True),
+    System("celery", False, ("LLEN celery", "HLEN unacked")),
+    System("punctual-sync", False),
+    System("arq", False, ("ZCARD arq:queue",)),
+    System("punctual-async", False),
+]
+
+
+class Row(NamedTuple):
+    title: str
+    system: str
+    phase: str
+    peers: tuple[str, ...]
+    required: float
+    goal: float
+
+
+ROWS = [
+    Row("TypeScript submitExecution", "punctual-client", "submit", ("bullmq",), 1.5, 3),
+    Row("TypeScript enqueue", "punctual-app", "submit", ("bullmq",), 1.5, 3),
+    Row("TypeScript Worker", "punctual-client", "run", ("bullmq",), 1.5, 3),
+    Row("TypeScript App.run", "punctual-app", "run", ("bullmq",), 1.5, 3),
+    *(
+        Row(f"Python {style}, {phase}", f"punctual-{style}", phase, ("celery", "arq"), 2, 5)
+        for style in ("sync", "async")
+        for phase in ("submit", "run")
+    ),
+]
+
+
+@contextlib.contextmanager
+def started(command: list[str], environment: dict[str, str], directory: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a program in its own process group, and shows its output if the measurement fails."""
+    with tempfile.TemporaryFile() as log:
+        process = subprocess.Popen(command, env=environment, cwd=directory, stdout=log, stderr=log, start_new_session=True)
+        try:
+            yield process
+        except Exception:
+            log.seek(0)
+            sys.stderr.write(f"output of {' '.join(command)}:\n{log.read()[-4_000:].decode(errors='replace')}\n")
+            raise
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+
+def backlog_reader(system: System, port: int) -> Callable[[], int]:
+    connection = redis.Redis("127.0.0.1", port)
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+    def from_redis() -> int:
+        with connection.pipeline() as transaction:
+            for command in system.backlog:
+                transaction.execute_command(*command.split())
+            return sum(transaction.execute())
+
+    def from_punctual() -> int:
+        with opener.open(f"http://127.0.0.1:{port}/v1/queues/bench/stats", timeout=PATIENCE_SECONDS) as response:
+            backlog = json.load(response)["backlog"]
+        return sum(backlog[state] for state in ("waiting", "ready", "leased", "backing_off"))
+
+    return from_redis if system.backlog else from_punctual
+
+
+def wait_for_port(port: int, server: subprocess.Popen[bytes]) -> None:
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while server.poll() is None and time.monotonic() < deadline:
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+            return
+        time.sleep(SAMPLE_SECONDS)
+    raise RuntimeError("the server did not start")
+
+
+def run_rate(backlog: Callable[[], int], total: int, worker: subprocess.Popen[bytes], seconds: float) -> float:
+    """Jobs finished in a second, from the last sample in which none had finished. That leaves out the worker's startup."""
+    start = launched = time.monotonic()
+    while worker.poll() is None and start < launched + PATIENCE_SECONDS:
+        time.sleep(SAMPLE_SECONDS)
+        left, now = backlog(), time.monotonic()
+        if left >= total:
+            start = now
+        elif left == 0 or now >= start + seconds:
+            return (total - left) / (now - start)
+    raise RuntimeError("the worker ended, or finished no job")
+
+
+def measure(system: System, installed: Path, seconds: float) -> dict[str, float]:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PUNCTUAL_")}
+    if system.backlog:
+        settings = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always --save"
+        command = [str(installed / "redis-server"), *settings.split(), ""]
+    else:
+        command = [os.environ["PUNCTUAL_BIN"], "serve", "--dev", "--listen", f"127.0.0.1:{port}", "--data-dir", "data"]
+    interpreter = installed / "celery/bin/python" if system.name == "celery" else sys.executable
+    node, python = ["node", str(installed / "drivers.mjs")], [str(interpreter), str(Path(__file__).with_name("drivers.py"))]
+    driver = [*(node if system.is_node else python), system.name]
+    for_driver = {**environment, "PUNCTUAL_SERVER": f"http://127.0.0.1:{port}", "REDIS_PORT": str(port)}
+    # Not in /tmp, which is often in memory, where a sync costs nothing.
+    with tempfile.TemporaryDirectory(dir=installed) as directory, started(command, environment, directory) as server:
+        wait_for_port(port, server)
+        limit = 2 * seconds + PATIENCE_SECONDS
+        submit_rate = float(subprocess.check_output([*driver, "submit", str(seconds)], env=for_driver, timeout=limit))
+        backlog = backlog_reader(system, port)
+        total = backlog()
+        with started([*driver, "work"], for_driver, directory) as worker:
+            return {"submit": submit_rate, "run": run_rate(backlog, total, worker, seconds)}
+
+
+def table(rates: dict[tuple[str, str], list[float]]) -> str:
+    def cell(system: str, phase: str) -> str:
+        runs = rates[system, phase]
+        return f"{statistics.median(runs):,.0f} ({min(runs):,.0f}-{max(runs):,.0f})"
+
+    lines = ["| Jobs a second, median (range) | Punctual | Peer | Ratio | Required | Goal |", "| --- " * 6 + "|"]
+    for row in (row for row in ROWS if (row.system, row.phase) in rates):
+        best, peer = max((statistics.median(rates[peer, row.phase]), peer) for peer in row.peers)
+        ratio = statistics.median(rates[row.system, row.phase]) / best
+        required = f"{row.required}x {'met' if ratio >= row.required else 'NOT MET'}"
+        cells = [row.title, cell(row.system, row.phase), f"{peer} {cell(peer, row.phase)}", f"{ratio:.2f}x", required]
+        lines.append(f"| {' | '.join(cells)} | {row.goal}x |")
+    return "\n".join(lines) + "\n"
+
+
+def positive(text: str) -> float:
+    if not 0 < float(text) <= 600:
+        raise argparse.ArgumentTypeError("must be above 0 and at most 600")
+    return float(text)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("scripts/bench --peers", description=__doc__)
+    parser.add_argument("--installed", type=Path, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--seconds", type=positive, default=2.5, help="length of each measurement (default: 2.5)")
+    parser.add_argument("--rounds", type=int, choices=range(1, 100), default=3, metavar="N", help="default: 3")
+    parser.add_argument("--only", choices=["typescript", "python"], help="compare one language only")
+    arguments = parser.parse_args()
+    # As an exception, SIGTERM ends the servers and workers too.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    systems = [one for one in SYSTEMS if arguments.only in (None, "typescript" if one.is_node else "python")]
+    rates: dict[tuple[str, str], list[float]] = {}
+    for number in range(arguments.rounds):
+        for system in reversed(systems) if number % 2 else systems:
+            result = measure(system, arguments.installed, arguments.seconds)
+            sys.stderr.write(
+                f"round {number + 1}, {system.name}: submit {result['submit']:,.0f}, run {result['run']:,.0f}\n"
+            )
+            for phase, rate in result.items():
+                rates.setdefault((system.name, phase), []).append(rate)
+    sys.stdout.write(table(rates))
+
+
+if __name__ == "__main__":
+    main()
