@@ -72,8 +72,8 @@ fn checkout(dir: &Path, port: &Port) {
     symlink(root().join("clients"), dir.join("clients")).expect("a link");
 }
 
-/// Runs a page and then the commands `after`. Returns the output.
-fn run(path: &str, after: &str) -> String {
+/// Runs a page and returns its output.
+fn run(path: &str) -> String {
     let page = read(path);
     let (dir, port) = (
         tempfile::tempdir().expect("a directory"),
@@ -86,7 +86,7 @@ fn run(path: &str, after: &str) -> String {
         .append(true)
         .open(&log)
         .expect("a file");
-    let script = format!("PATH=$PWD/target/quick:$PATH\n{}{after}", script(&page));
+    let script = format!("PATH=$PWD/target/quick:$PATH\n{}", script(&page));
     let mut shell = Command::new("timeout")
         .args(["300", "bash", "-eu", "-c", &script])
         .current_dir(&dir)
@@ -125,19 +125,26 @@ fn run(path: &str, after: &str) -> String {
 
 #[test]
 fn the_readme_works_in_order() {
-    let wait = "until punctual execution list --queue cron | grep succeeded; do sleep 0.2; done";
-    let output = run("README.md", wait);
+    let output = run("README.md");
     assert!(output.contains("Hello from cron"), "{output}");
 }
 
 #[test]
 fn the_first_schedule_tutorial_works() {
-    let output = run("docs/tutorials/first-schedule.md", "");
+    let output = run("docs/tutorials/first-schedule.md");
     assert!(output.contains("report.txt"), "{output}");
 }
 
 #[test]
+fn the_application_tutorial_works() {
+    let output = run("docs/tutorials/application-jobs.md");
+    for state in ["succeeded", "waiting", "dead_lettered"] {
+        assert!(output.contains(state), "{output}");
+    }
+}
+
+#[test]
 fn the_git_tutorial_works_from_its_first_step() {
-    let output = run("docs/tutorials/schedules-in-git.md", "");
+    let output = run("docs/tutorials/schedules-in-git.md");
     assert!(output.contains("pruned"), "{output}");
 }
