@@ -49,11 +49,11 @@ pub const HEADERS: &[&str] = &[
 ];
 
 impl Request {
-    /// Whether it has `Prefer: return=minimal`. Other preferences are ignored, as RFC 7240 asks.
-    pub(crate) fn prefers_minimal(&self) -> bool {
+    /// Whether its `Prefer` header names `preference`. Unknown preferences are ignored, as RFC 7240 asks.
+    pub(crate) fn prefers(&self, preference: &str) -> bool {
         let lists = self.headers.iter().filter(|(name, _)| name == "prefer");
         let mut wishes = lists.flat_map(|(_, list)| list.split([',', ';']));
-        wishes.any(|wish| wish.trim().eq_ignore_ascii_case("return=minimal"))
+        wishes.any(|wish| wish.trim().eq_ignore_ascii_case(preference))
     }
 
     /// The value of a header that occurs once.

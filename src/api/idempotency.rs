@@ -5,18 +5,22 @@
 //! Invariants:
 //! 1. Effect and answer are stored in one log entry (apply does that); what is here only saves work.
 //! 2. Scope: tenant (in the path), method and path. Content: the canonical JSON of the body.
-//! 3. An item of a batch has a key of its own, made from the batch's key and its position.
+//! 3. An item of a batch has a key of its own: the one in `idempotency_keys`, or one made from the batch's key and its
+//!    position.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
 use crate::Api;
 use crate::actions::Purpose;
 use crate::body::canonical;
 use crate::call::Call;
+use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
@@ -76,20 +80,9 @@ impl Api {
                 under_way: self.under_way.clone(),
             });
         };
-        let bound = limits::KEY_BYTES;
-        let length = width::to_u64(text.len());
-        if !(bound.min..=bound.max).contains(&length) || !text.bytes().all(|b| b.is_ascii_graphic())
-        {
-            return Err(Error::parameter(
-                "header:idempotency-key",
-                format!(
-                    "must be 1 to {} printable ASCII characters without blanks",
-                    bound.max
-                ),
-            ));
-        }
+        check_key(text).map_err(|detail| Error::parameter("header:idempotency-key", detail))?;
         let key = Idempotency {
-            hash: scope_hash(call, text),
+            hash: scope_hash(&call.request.method, &call.request.path, text),
             fingerprint: fingerprint(&canonical(&call.request.body)),
         };
         if !self.under_way.0.lock().insert(key.hash) {
@@ -170,13 +163,70 @@ fn conflict(record: &IdempotencyRecord, until: Timestamp) -> Error {
     }
 }
 
-fn scope_hash(call: &Call, key: &str) -> [u8; 16] {
+fn check_key(text: &str) -> Result<(), String> {
+    let bound = limits::KEY_BYTES;
+    let fits = (bound.min..=bound.max).contains(&width::to_u64(text.len()));
+    match fits && text.bytes().all(|b| b.is_ascii_graphic()) {
+        true => Ok(()),
+        false => Err(format!(
+            "must be 1 to {} printable ASCII characters without blanks",
+            bound.max
+        )),
+    }
+}
+
+/// The keys of the items of an `executions:batch` request, each scoped as if the item had been submitted alone.
+///
+/// # Errors
+/// `invalid_request` if the keys do not match the items, or the request also has an `Idempotency-Key` header.
+pub fn keys_of_items(
+    call: &Call,
+    keys: &[Option<String>],
+) -> Result<Vec<Option<Idempotency>>, Error> {
+    /// The items as they were sent, because a single submission is compared by its text too.
+    #[derive(Deserialize)]
+    struct Texts<'a> {
+        #[serde(borrow)]
+        items: Vec<&'a RawValue>,
+    }
     let request = &call.request;
+    let items = serde_json::from_slice::<Texts<'_>>(&request.body)
+        .map_err(|error| Error::new(Code::MalformedJson, error.to_string()))?
+        .items;
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let place = root.key("idempotency_keys");
+    if request.header("idempotency-key")?.is_some() {
+        let detail = "cannot be combined with the Idempotency-Key header; send only one of them";
+        issues.add(&place, "contradiction", detail);
+    }
+    if keys.len() != items.len() {
+        let (keys, items) = (keys.len(), items.len());
+        let detail = format!("has {keys} entries for {items} items; send one key or null for each");
+        issues.add(&place, "invalid", detail);
+    }
+    let parent = request.path.rsplit_once('/').unwrap_or_default().0;
+    let path = format!("{parent}/executions");
+    let mut scoped = Vec::with_capacity(items.len());
+    for (i, (key, item)) in keys.iter().zip(items).enumerate() {
+        if let Some(Err(detail)) = key.as_deref().map(check_key) {
+            issues.add(&place.index(i), "invalid", detail);
+        }
+        scoped.push(key.as_deref().map(|key| Idempotency {
+            hash: scope_hash(&request.method, &path, key),
+            fingerprint: fingerprint(&canonical(item.get().as_bytes())),
+        }));
+    }
+    issues.finish()?;
+    Ok(scoped)
+}
+
+fn scope_hash(method: &str, path: &str, key: &str) -> [u8; 16] {
     let scope = [
         b"punctual idempotency 1\n" as &[u8],
-        request.method.as_bytes(),
+        method.as_bytes(),
         b"\n",
-        request.path.as_bytes(),
+        path.as_bytes(),
         b"\n",
         key.as_bytes(),
     ];

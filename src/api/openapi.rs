@@ -294,6 +294,12 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
             "`return=minimal`: a new execution is answered with `execution_id` alone, which is cheaper.",
         ));
     }
+    if route.id == "submitExecutions" {
+        out.push((
+            "Prefer",
+            "`return=representation`: each accepted item's result also contains the execution.",
+        ));
+    }
     if route.conditional {
         out.push((
             "If-Match",

@@ -6,6 +6,7 @@ mod after_end;
 mod again;
 pub(super) mod answers;
 mod backup;
+mod batch_keys;
 mod brakes;
 mod calendars;
 mod cases;

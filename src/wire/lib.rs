@@ -41,6 +41,7 @@
 )]
 
 mod audit;
+mod batch;
 mod brake;
 mod calendar;
 mod cluster;
@@ -73,6 +74,7 @@ mod token;
 mod worker;
 
 pub use audit::{AuditLink, AuditRecord, LinkedRecord};
+pub use batch::{KeyedBatch, KeyedResult, KeyedResults};
 pub use brake::{Brake, BrakeStatus};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
 pub use cluster::{

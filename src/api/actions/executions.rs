@@ -97,7 +97,7 @@ impl Api {
         call: &Call,
         tenant: &TenantId,
         items: Vec<wire::SubmitExecution>,
-        purpose: &Purpose,
+        purposes: &[Purpose],
     ) -> Result<Vec<Result<Option<Done>, Error>>, Error> {
         let now = self.leader.now();
         let root = At::Root;
@@ -105,31 +105,37 @@ impl Api {
         let mut results: Vec<Result<Option<Done>, Error>> = Vec::with_capacity(items.len());
         let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
         let mut places = Vec::with_capacity(items.len());
-        for (i, item) in items.into_iter().enumerate() {
+        for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
             match self.submission(call, &place.index(i), item, (tenant, now)) {
                 Ok(command) => {
                     let command = ExecutionCommand::Submit(Box::new(command));
                     let command = Command::Execution(command);
-                    envelopes.push(self.envelope(call, &purpose.item(i), command));
-                    places.push(i);
+                    envelopes.push(self.envelope(call, purpose, command));
+                    places.push((i, purpose.key));
                     results.push(Ok(None));
                 }
                 // What was right the first time may be wrong by now.
-                Err(error) => {
-                    results.push(match self.recall(purpose.item(i).key, tenant.as_str())? {
-                        Some(answer) => Done::of(answer).map(Some).map_err(Error::from),
-                        None => Err(error),
-                    })
-                }
+                Err(error) => results.push(match self.recall(purpose.key, tenant.as_str()) {
+                    Ok(Some(answer)) => Done::of(answer).map(Some).map_err(Error::from),
+                    Ok(None) => Err(error),
+                    Err(conflict) => Err(conflict),
+                }),
             }
         }
         if envelopes.is_empty() {
             return Ok(results);
         }
         let answers = self.carry_all(call, envelopes).await?;
-        for (i, answer) in places.into_iter().zip(answers) {
+        for ((i, key), answer) in places.into_iter().zip(answers) {
             if let Some(slot) = results.get_mut(i) {
-                *slot = answer.map(Some).map_err(Error::from);
+                *slot = answer.map(Some).map_err(|refusal| match refusal {
+                    // The stored record says which request used the key first.
+                    Refusal::IdempotencyConflict => {
+                        let detailed = self.recall(key, tenant.as_str()).err();
+                        detailed.unwrap_or_else(|| refusal.into())
+                    }
+                    other => other.into(),
+                });
             }
         }
         Ok(results)

@@ -55,8 +55,14 @@ impl Purpose {
     /// For item `index` of a batch.
     #[must_use]
     pub fn item(&self, index: usize) -> Self {
+        self.with_key(self.keyed.as_ref().and_then(|keyed| keyed.item(index)))
+    }
+
+    /// For an item of a batch that has its own key.
+    #[must_use]
+    pub fn with_key(&self, key: Option<Idempotency>) -> Self {
         Self {
-            key: self.keyed.as_ref().and_then(|keyed| keyed.item(index)),
+            key,
             ..self.clone()
         }
     }

@@ -1,6 +1,7 @@
 //! Calls about executions.
 
 mod again;
+mod batch;
 mod groups;
 mod source;
 
@@ -14,19 +15,17 @@ use crate::call::Call;
 use crate::convert::execution::cancelled_out;
 use crate::cursor::ListQuery;
 use crate::handlers::{deleted_reply, words};
-use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reads::{Image, show_execution, tenant_no};
-use crate::reply::{Reply, written_word};
+use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
 use punctual_base::time::Millis;
-use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::execution::ExecutionState;
 use punctual_state::reader::Found;
 use punctual_state::reader::lists::{Listing, Selector};
 use punctual_wire as wire;
-use punctual_wire::limits;
 
 const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
 const ITEM: &str = "/v1/tenants/{tenant}/executions/{execution}";
@@ -59,21 +58,7 @@ fn writes() -> Vec<Route> {
             .gives::<wire::Execution>(201, "Created. With `Prefer: return=minimal` only its id.")
             .gives::<wire::Execution>(200, "An existing one answers, or a dry run.")
             .refuses(SUBMIT),
-        Route::new(
-            "POST",
-            "/v1/tenants/{tenant}/executions:batch",
-            "submitExecutions",
-            handler!(batch),
-        )
-        .says(
-            "executions",
-            "Submits up to 1,000 executions, each on its own.",
-        )
-        .writes()
-        .adds_work()
-        .takes::<wire::SubmitBatch>()
-        .gives::<wire::SubmitBatchResult>(200, "An answer for each item, in order.")
-        .refuses(&[Code::TenantNotFound]),
+        batch::route(),
         Route::new(
             "POST",
             "/v1/tenants/{tenant}/executions/{execution}:cancel",
@@ -184,7 +169,7 @@ fn made_reply(api: &Api, call: &Call, tenant: &TenantId, done: &Done) -> Result<
         201
     };
     // One that was there already may lie in a queue that the caller does not reach: reading it decides that.
-    let reply = if written != Written::Existing && call.request.prefers_minimal() {
+    let reply = if written != Written::Existing && call.request.prefers("return=minimal") {
         let only = serde_json::json!({"execution_id": call.told_id(&id).unwrap_or_default()});
         Reply::json(status, &only)?.with("preference-applied", "return=minimal")
     } else {
@@ -228,58 +213,6 @@ fn submitted(done: &Done) -> Result<(Written, ExecutionId), Error> {
             written, execution, ..
         } => Ok((*written, execution.clone())),
         other => Err(unexpected(other)),
-    }
-}
-
-async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::SubmitBatch = call.body()?;
-    let mut issues = Issues::default();
-    let root = At::Root;
-    issues.length(&root.key("items"), body.items.len(), &limits::BATCH_ITEMS);
-    issues.finish()?;
-    let purpose = api.purpose(&call, None)?;
-    let tenant = call.tenant()?;
-    tenant_no(&api.replica.resident(), &tenant)?;
-    api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
-    let results = api
-        .submit_executions(&call, &tenant, body.items, &purpose)
-        .await?;
-    let done = results.iter().flatten().flatten();
-    let index = done.map(|done| done.index).max();
-    let shown = |result| shown_result(&call, result);
-    let items = results.into_iter().map(shown).collect();
-    let reply = Reply::json(200, &wire::SubmitBatchResult { items })?;
-    Ok(match index {
-        Some(index) => reply.at_index(index),
-        None => reply,
-    })
-}
-
-fn shown_result(call: &Call, result: Result<Option<Done>, Error>) -> wire::SubmitResult {
-    let result = match result {
-        Ok(done) => done.map_or(Err(Refusal::Superseded.into()), |done| submitted(&done)),
-        Err(error) => Err(error),
-    };
-    match result {
-        Ok((written, id)) => wire::SubmitResult {
-            execution_id: call.told_id(&id),
-            outcome: Some(written_word(written).to_owned()),
-            result: wire::ItemStatus {
-                status: match written {
-                    Written::Existing => 200,
-                    _ => 201,
-                },
-                problem: None,
-            },
-        },
-        Err(error) => wire::SubmitResult {
-            execution_id: None,
-            outcome: None,
-            result: wire::ItemStatus {
-                status: error.code.status(),
-                problem: Some(error.to_wire("")),
-            },
-        },
     }
 }
 

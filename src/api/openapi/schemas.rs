@@ -48,6 +48,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         ],
     ),
     ("ScheduleStatus", &["upcoming"]),
+    ("SubmitResult", &["execution", "etag", "replayed"]),
 ];
 
 /// Names of the schemas that calls use directly.

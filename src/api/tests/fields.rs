@@ -179,7 +179,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
     (
         "SubmitBatch",
         "/v1/tenants/default/executions:batch",
-        "{}",
+        r#"{"items":[]}"#,
         "",
     ),
     ("SubmitExecution", EXECUTIONS, "{}", ""),

@@ -1,0 +1,129 @@
+//! The endpoint that submits many executions in one request.
+//!
+//! Client libraries use it to combine concurrent single submissions, so an item must behave as it would alone: same
+//! idempotency key, same status, and on request the same response body.
+
+use std::sync::Arc;
+
+use super::{shown_after, submitted};
+use crate::Api;
+use crate::actions::Done;
+use crate::call::Call;
+use crate::idempotency::keys_of_items;
+use crate::issues::{At, Issues};
+use crate::problem::{Code, Error};
+use crate::reads::tenant_no;
+use crate::reply::{Reply, written_word};
+use crate::routes::{Route, handler};
+use punctual_base::ids::TenantId;
+use punctual_model::command::outcome::{Refusal, Written};
+use punctual_wire::{self as wire, limits};
+
+/// Reading more executions back than this would hold up the other requests of a serving thread.
+const INLINE_READS_MAX: usize = 100;
+
+type ItemResult = Result<Option<Done>, Error>;
+
+pub(super) fn route() -> Route {
+    Route::new(
+        "POST",
+        "/v1/tenants/{tenant}/executions:batch",
+        "submitExecutions",
+        handler!(submit),
+    )
+    .says(
+        "executions",
+        "Submits up to 1,000 executions. Each is accepted or rejected on its own.",
+    )
+    .writes()
+    .adds_work()
+    .takes::<wire::KeyedBatch>()
+    .gives::<wire::KeyedResults>(200, "One result for each item, in request order.")
+    .refuses(&[Code::TenantNotFound])
+}
+
+async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::KeyedBatch = call.body()?;
+    let count = body.items.len();
+    let mut issues = Issues::default();
+    issues.length(&At::Root.key("items"), count, &limits::BATCH_ITEMS);
+    if let Some(keys) = &body.idempotency_keys {
+        let place = At::Root.key("idempotency_keys");
+        issues.length(&place, keys.len(), &limits::BATCH_ITEMS);
+    }
+    issues.finish()?;
+    let purpose = api.purpose(&call, None)?;
+    let tenant = call.tenant()?;
+    tenant_no(&api.replica.resident(), &tenant)?;
+    let purposes = match &body.idempotency_keys {
+        Some(keys) => {
+            let keys = keys_of_items(&call, keys)?.into_iter();
+            keys.map(|key| purpose.with_key(key)).collect()
+        }
+        None => {
+            api.check_batch(&purpose, tenant.as_str(), count)?;
+            (0..count).map(|i| purpose.item(i)).collect::<Vec<_>>()
+        }
+    };
+    let results = api
+        .submit_executions(&call, &tenant, body.items, &purposes)
+        .await?;
+    let done = results.iter().flatten().flatten();
+    let index = done.map(|done| done.index).max();
+    let is_full = call.request.prefers("return=representation");
+    let respond = move |api: &Api| response(api, &call, &tenant, results, is_full);
+    let reply = match is_full && count > INLINE_READS_MAX {
+        true => api.long_read(respond).await?,
+        false => respond(&api)?,
+    };
+    Ok(match index {
+        Some(index) => reply.at_index(index),
+        None => reply,
+    })
+}
+
+fn response(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    results: Vec<ItemResult>,
+    is_full: bool,
+) -> Result<Reply, Error> {
+    let accepted = |result: ItemResult| -> Result<wire::KeyedResult, Error> {
+        let done = result?.ok_or(Refusal::Superseded)?;
+        let (written, id) = submitted(&done)?;
+        let mut item = wire::KeyedResult::default();
+        item.execution_id = call.told_id(&id);
+        item.outcome = Some(written_word(written).to_owned());
+        item.result.status = match written {
+            Written::Existing => 200,
+            _ => 201,
+        };
+        item.replayed = done.is_replayed.then_some(true);
+        if is_full {
+            let (execution, revision) = shown_after(api, call, (tenant, &id), &done)?;
+            item.execution = Some(execution);
+            item.etag = Some(format!("\"{revision}\""));
+        }
+        Ok(item)
+    };
+    let mut body = wire::KeyedResults::default();
+    body.items = results
+        .into_iter()
+        .map(|result| accepted(result).unwrap_or_else(|error| rejected(&error)))
+        .collect();
+    let reply = Reply::json(200, &body)?;
+    Ok(match is_full {
+        true => reply.with("preference-applied", "return=representation"),
+        false => reply,
+    })
+}
+
+fn rejected(error: &Error) -> wire::KeyedResult {
+    let mut item = wire::KeyedResult::default();
+    item.result = wire::ItemStatus {
+        status: error.code.status(),
+        problem: Some(error.to_wire("")),
+    };
+    item
+}

@@ -1,0 +1,79 @@
+//! Items of a batch that have their own idempotency keys behave as single submissions do.
+
+use serde_json::{Value, json};
+
+use super::whole::{EXECUTIONS, Nodes};
+use crate::testing::Node;
+
+const BATCH: &str = "/v1/tenants/default/executions:batch";
+
+fn item(n: u64) -> Value {
+    json!({"kind": "a", "queue": "q", "payload": {"n": n}})
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_is_retried_alone_or_in_another_batch_without_running_twice() {
+    let nodes = Nodes::two(520).await;
+    let alone = nodes
+        .keyed(0, "POST", EXECUTIONS, &item(1), Some("A"))
+        .await;
+    let body = json!({"items": [item(1), item(2), item(2), item(3)], "idempotency_keys": ["A", "B", "B", null]});
+    let batch = nodes.ask(1, "POST", BATCH, &body).await.must(200);
+    let items = &batch.body["items"];
+    assert_eq!(items[0]["execution_id"], alone.body["execution_id"]);
+    assert_eq!(items[1]["execution_id"], items[2]["execution_id"]);
+    let replayed = [0, 1, 2, 3].map(|i| items[i]["replayed"] == true);
+    assert_eq!(replayed, [true, false, true, false]);
+
+    let retried = nodes
+        .keyed(0, "POST", EXECUTIONS, &item(2), Some("B"))
+        .await;
+    assert_eq!(retried.body["execution_id"], items[1]["execution_id"]);
+    assert_eq!(retried.header("idempotency-replayed"), "true");
+
+    let body = json!({"items": [item(9), item(2)], "idempotency_keys": ["A", "B"]});
+    let other = nodes.ask(0, "POST", BATCH, &body).await.must(200);
+    let conflict = &other.body["items"][0]["result"]["problem"];
+    assert_eq!(conflict["code"], "idempotency_conflict");
+    assert_eq!(conflict["blocker"], alone.body["execution_id"]);
+    assert_eq!(
+        other.body["items"][1]["execution_id"],
+        items[1]["execution_id"]
+    );
+    assert_eq!(nodes.claim(0, "w", 10, 1_000).await.len(), 3);
+    nodes.cluster.check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_results_are_the_responses_of_single_submissions() {
+    let api = Node::leading();
+    let body = json!({"items": [item(1), {"priority": 99}], "idempotency_keys": ["A", "B"]})
+        .to_string();
+    let prefer = [("prefer", "return=representation")];
+    let full = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
+    let key = [("idempotency-key", "A")];
+    let single = item(1).to_string();
+    let alone = api.ask_with("POST", EXECUTIONS, &single, &key).await;
+    let items = &full.body["items"];
+    assert_eq!(items[0]["execution"], alone.body);
+    assert_eq!(items[0]["etag"], alone.header("etag"));
+    assert_eq!(items[1]["result"]["status"], 422);
+    let plain = api.ask("POST", BATCH, &body).await.must(200);
+    assert_eq!(plain.body["items"][0].get("execution"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_do_not_fit_reject_the_batch_before_anything_is_stored() {
+    let api = Node::leading();
+    let header = [("idempotency-key", "H")];
+    for (keys, headers, pointer) in [
+        (json!(["A"]), &[][..], "/idempotency_keys"),
+        (json!(["A", "has a blank"]), &[], "/idempotency_keys/1"),
+        (json!(["A", "B"]), &header, "/idempotency_keys"),
+    ] {
+        let body = json!({"items": [item(1), item(2)], "idempotency_keys": keys}).to_string();
+        let response = api.ask_with("POST", BATCH, &body, headers).await.must(422);
+        assert_eq!(response.pointer(), pointer);
+    }
+    assert!(api.pages(EXECUTIONS, 10).await.is_empty());
+}

@@ -1,0 +1,55 @@
+//! Batches of submissions in which each item has its own idempotency key.
+//!
+//! These types are supersets of [`crate::SubmitBatch`] and [`crate::SubmitBatchResult`], which cannot gain fields without
+//! breaking programs that construct them. The OpenAPI document shows them under those names.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{Execution, ItemStatus, SubmitExecution};
+
+/// Request body of `executions:batch`. Each item is accepted or rejected on its own.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = SubmitBatch)]
+#[non_exhaustive]
+pub struct KeyedBatch {
+    /// The submissions, at most 1,000.
+    pub items: Vec<SubmitExecution>,
+    /// One key or `null` for each item. A key means the same as the `Idempotency-Key` header of a single submission with
+    /// that item as its body, so an item can be retried alone or in another batch. Do not also send the header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idempotency_keys: Option<Vec<Option<String>>>,
+}
+
+/// The result of one submission in a batch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = SubmitResult)]
+#[non_exhaustive]
+pub struct KeyedResult {
+    /// Id of the new or existing execution; `null` if the item was rejected.
+    #[serde(default)]
+    pub execution_id: Option<String>,
+    /// `created`, `existing` or `replaced`; `null` if the item was rejected.
+    #[serde(default)]
+    pub outcome: Option<String>,
+    /// The HTTP status that the item would have received alone, and the error if it was rejected.
+    pub result: ItemStatus,
+    /// The response body that the item would have received alone. Present only with `Prefer: return=representation`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub execution: Option<Execution>,
+    /// The execution's `ETag`. Present together with `execution`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub etag: Option<String>,
+    /// Present and `true` if this is the stored result of an earlier request with the same idempotency key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replayed: Option<bool>,
+}
+
+/// Response body of `executions:batch`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = SubmitBatchResult)]
+#[non_exhaustive]
+pub struct KeyedResults {
+    /// One result for each submission, in request order.
+    pub items: Vec<KeyedResult>,
+}
