@@ -29,6 +29,7 @@ use punctual_store::log::{LogRecord, LogStatus, LogStore, LogWrite, Position, Sy
 
 mod mending;
 mod opening;
+mod torn_tail;
 mod writer;
 
 /// Bytes of synced entries kept in memory.

@@ -10,6 +10,7 @@ use rocksdb::{
     ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, IteratorMode, Options,
 };
 
+use super::torn_tail::TornTail;
 use super::writer::{End, OnDisk};
 use super::{
     ENTRIES, META, PURGED, RocksLog, Shared, State, TAIL_BYTES, VOTE, family, fault, writer,
@@ -32,7 +33,7 @@ fn database_options() -> Options {
     options.set_bytes_per_sync(1 << 20);
     options.set_max_total_wal_size(256 << 20);
     options.set_keep_log_file_num(4);
-    // The default mode stops silently at the first damaged record; this one refuses damage anywhere but at a torn end.
+    // The default mode stops silently at the first damaged record; this one accepts only a short or zeroed last record.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options
@@ -60,12 +61,35 @@ fn meta_options() -> Options {
 pub(super) fn database(data_dir: &Path) -> Result<DB, Fault> {
     let made = fs::create_dir_all(data_dir);
     made.map_err(|e| Fault::storage(format!("create {}", data_dir.display()), e))?;
-    let families = [
+    let path = data_dir.join("log");
+    let open = || {
+        DB::open_cf_descriptors(&database_options(), &path, families())
+            .map_err(|e| fault("open", e))
+    };
+    let opened = open();
+    let Some(tail) = torn_tail(&path, &opened)? else {
+        return opened;
+    };
+    let removed = tail.remove();
+    removed.map_err(|e| Fault::storage("log: remove the incomplete last record", e))?;
+    open()
+}
+
+fn families() -> [ColumnFamilyDescriptor; 2] {
+    [
         ColumnFamilyDescriptor::new(ENTRIES, entries_options()),
         ColumnFamilyDescriptor::new(META, meta_options()),
-    ];
-    DB::open_cf_descriptors(&database_options(), data_dir.join("log"), families)
-        .map_err(|e| fault("open", e))
+    ]
+}
+
+/// The torn last record that may be why the database at `path` did not open.
+fn torn_tail(path: &Path, opened: &Result<DB, Fault>) -> Result<Option<TornTail>, Fault> {
+    match opened {
+        Err(Fault::Corrupt(_)) => {
+            TornTail::find(path).map_err(|e| Fault::storage("log: read the last record", e))
+        }
+        _ => Ok(None),
+    }
 }
 
 pub(super) fn open(data_dir: &Path) -> Result<RocksLog, Fault> {
@@ -99,16 +123,20 @@ pub(super) fn survey(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
     if !path.is_dir() {
         return Ok(None);
     }
-    let families = [
-        ColumnFamilyDescriptor::new(ENTRIES, entries_options()),
-        ColumnFamilyDescriptor::new(META, meta_options()),
-    ];
     let mut options = database_options();
     options.create_if_missing(false);
     options.create_missing_column_families(false);
-    let db = DB::open_cf_descriptors_read_only(&options, path, families, false)
-        .map_err(|e| fault("open for reading", e))?;
-    Ok(Some(load(&db)?.0.status()))
+    let open = |options: &Options| {
+        DB::open_cf_descriptors_read_only(options, &path, families(), false)
+            .map_err(|e| fault("open for reading", e))
+    };
+    let mut opened = open(&options);
+    if torn_tail(&path, &opened)?.is_some() {
+        // A reader changes no file: it stops at the record that the next start will remove.
+        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+        opened = open(&options);
+    }
+    Ok(Some(load(&opened?)?.0.status()))
 }
 
 pub(super) fn meta(db: &DB, name: &[u8]) -> Result<Option<Bytes>, Fault> {

@@ -214,6 +214,59 @@ fn flipped_bit_in_the_write_ahead_log_never_passes_for_a_shorter_log() -> Result
 }
 
 #[test]
+fn torn_last_record_is_removed_unless_it_was_known_to_be_durable() -> Result<(), Fault> {
+    // One fragment, and fragments in four blocks.
+    for size in [1_000, 100_000] {
+        let dir = tempfile::tempdir().map_err(io)?;
+        let log = RocksLog::open(dir.path())?;
+        write(&log, records(1, 0..9))?;
+        let before = killed(&log, dir.path())?;
+        let start = std::fs::read(newest_wal(before.path())?).map_err(io)?.len();
+        write(&log, LogWrite::Append(vec![record(1, 9, size)]))?;
+        let tears = [(size / 2..size, 0), (0..512, 0), (600..700, 0xAB)];
+        for (range, byte) in tears {
+            let copy = killed(&log, dir.path())?;
+            let wal = newest_wal(copy.path())?;
+            let mut bytes = std::fs::read(&wal).map_err(io)?;
+            bytes[start..][range.clone()].fill(byte);
+            std::fs::write(&wal, &bytes).map_err(io)?;
+            let witness = |dir: &Path| dir.join("witness");
+            let unsynced = killed(&log, copy.path())?;
+            assert!(RocksLog::open(copy.path()).is_err(), "witnessed: {range:?}");
+
+            std::fs::copy(witness(before.path()), witness(unsynced.path())).map_err(io)?;
+            let last = survey(unsynced.path())?.and_then(|status| status.last);
+            assert_eq!(last.map(|p| p.index), Some(8), "{range:?}");
+            let reopened = RocksLog::open(unsynced.path())?;
+            assert_eq!(indexes(&reopened)?.len(), 9, "{range:?}");
+            write(&reopened, records(2, 9..11))?;
+            drop(reopened);
+            assert_eq!(indexes(&RocksLog::open(unsynced.path())?)?.len(), 11);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn damage_before_the_last_record_is_rejected_even_without_a_witness() -> Result<(), Fault> {
+    let dir = tempfile::tempdir().map_err(io)?;
+    let log = RocksLog::open(dir.path())?;
+    for index in 0..3 {
+        write(&log, LogWrite::Append(vec![record(1, index, 1_000)]))?;
+    }
+    let copy = killed(&log, dir.path())?;
+    std::fs::remove_file(copy.path().join("witness")).map_err(io)?;
+    let wal = newest_wal(copy.path())?;
+    let mut bytes = std::fs::read(&wal).map_err(io)?;
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(&wal, &bytes).map_err(io)?;
+    assert!(RocksLog::open(copy.path()).is_err());
+    assert_eq!(std::fs::read(&wal).map_err(io)?, bytes);
+    Ok(())
+}
+
+#[test]
 fn lost_log_is_refused_and_can_be_accepted_once() -> Result<(), Fault> {
     let dir = tempfile::tempdir().map_err(io)?;
     {

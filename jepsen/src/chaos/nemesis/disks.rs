@@ -27,8 +27,9 @@ fn files_below(dir: &Path) -> Fallible<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Truncates each file to its length at its last sync; answers how many bytes went.
-fn drop_unsynced(node: &Node) -> Fallible<u64> {
+/// Truncates each file to its length at its last sync, and returns how many bytes were lost. With `tears`, a write-ahead
+/// log instead keeps its length and the first half of its unsynced bytes; the rest reads as zeros.
+fn drop_unsynced(node: &Node, tears: bool) -> Fallible<u64> {
     let journal = fs::read(node.machine.join("journal"))?;
     let mut synced = BTreeMap::new();
     for [inode, length] in journal.as_chunks::<8>().0.as_chunks::<2>().0 {
@@ -41,7 +42,13 @@ fn drop_unsynced(node: &Node) -> Fallible<u64> {
         let kept = synced
             .get(&found.ino())
             .map_or(0, |length| found.len().min(*length));
-        File::options().write(true).open(path)?.set_len(kept)?;
+        let file = File::options().write(true).open(&path)?;
+        if tears && path.extension().is_some_and(|ending| ending == "log") {
+            file.set_len(kept.midpoint(found.len()))?;
+            file.set_len(found.len())?;
+        } else {
+            file.set_len(kept)?;
+        }
         dropped += found.len() - kept;
     }
     Ok(dropped)
@@ -67,15 +74,16 @@ impl Strike<'_> {
             .try_for_each(|node| node.turn(Dial::SyncMs, 3_600_000))?;
         rest(700).await;
         try_join_all(victims.iter().map(|node| node.stop(SIGKILL))).await?;
-        let mut dropped = 0;
+        let (mut dropped, tears) = (0, self.dice.below(2) == 0);
         for node in &victims {
             node.turn(Dial::SyncMs, 0)?;
-            dropped += drop_unsynced(node)?;
+            dropped += drop_unsynced(node, tears)?;
         }
         rest(self.ms / 2).await;
         Ok(Effect::Installed(format!(
-            "{}: {dropped} bytes lost",
-            self.named(victims.len())
+            "{}: {dropped} bytes {}",
+            self.named(victims.len()),
+            if tears { "torn" } else { "lost" }
         )))
     }
 
