@@ -5,6 +5,7 @@
 //! Invariants:
 //! 1. Every call ends: an answer, or an error within its deadline. A snapshot has a deadline for each piece.
 //! 2. Heartbeats, entries and snapshots never share a lane.
+//! 3. No append of an earlier term is sent once this node has saved a later one.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -39,6 +40,7 @@ use super::types::{
     RaftVoteOf, Types, encode_members, from_position, from_vote, to_position, to_record, to_vote,
 };
 use punctual_base::fault::Fault;
+use punctual_store::log::LogStore;
 
 type Rpc<R> = RPCError<Types<R>>;
 
@@ -59,6 +61,7 @@ impl Heartbeats {
 /// Makes clients for the library.
 pub(super) struct Network<R> {
     transport: Arc<dyn PeerTransport>,
+    log: Arc<dyn LogStore>,
     settings: RaftSettings,
     reach: Arc<Reach>,
     stop: Stop,
@@ -70,11 +73,13 @@ pub(super) struct Network<R> {
 impl<R> Network<R> {
     pub(super) fn new(
         transport: Arc<dyn PeerTransport>,
+        log: Arc<dyn LogStore>,
         settings: RaftSettings,
         stop: Stop,
     ) -> Self {
         Self {
             transport,
+            log,
             settings,
             reach: Arc::default(),
             stop,
@@ -94,6 +99,7 @@ impl<R> Network<R> {
             address: address.clone(),
             lane,
             transport: Arc::clone(&self.transport),
+            log: Arc::clone(&self.log),
             settings: self.settings.clone(),
             reach: Arc::clone(&self.reach),
             stop: self.stop.clone(),
@@ -126,6 +132,7 @@ pub(super) struct Client<R> {
     address: NodeAddress,
     lane: Lane,
     transport: Arc<dyn PeerTransport>,
+    log: Arc<dyn LogStore>,
     settings: RaftSettings,
     reach: Arc<Reach>,
     stop: Stop,
@@ -160,6 +167,18 @@ impl<R: NodeRuntime> Client<R> {
         match reply.is_sound() {
             true => Ok(reply),
             false => Err(odd(&reply)),
+        }
+    }
+
+    /// The library checks that it still leads and only then reads the commit index for an append. If this node lost and
+    /// regained leadership in between, the append pairs the old term with a newer commit index, and a follower could
+    /// apply an entry that was overwritten. The later term is saved before that index exists, so this check catches it.
+    fn check_term(&self, term: u64) -> Result<(), Rpc<R>> {
+        let error = |why: String| RPCError::Network(NetworkError::from_string(why));
+        let status = self.log.status().map_err(|f| error(f.to_string()))?;
+        match status.vote.is_some_and(|saved| saved.term > term) {
+            true => Err(error(format!("term {term} is over"))),
+            false => Ok(()),
         }
     }
 
@@ -285,6 +304,7 @@ impl<R: NodeRuntime> RaftNetworkV2<Types<R>> for Client<R> {
         rpc: AppendEntriesRequest<Types<R>>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, Rpc<R>> {
+        self.check_term(to_vote(&rpc.vote).term)?;
         let request = Request::Append {
             vote: to_vote(&rpc.vote),
             prev: rpc.prev_log_id.as_ref().map(to_position),
@@ -405,7 +425,57 @@ pub(super) fn failed(fault: &Fault) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use punctual_store::log::mem::{InstantSync, MemDisk, MemLog};
+    use punctual_store::log::{LogVote, LogWrite};
     use tokio::time::{Instant, sleep_until};
+
+    /// A follower that accepts every append.
+    struct Accepting;
+
+    impl PeerTransport for Accepting {
+        fn call(
+            &self,
+            _: u64,
+            _: &NodeAddress,
+            _: Lane,
+            _: Bytes,
+            _: Duration,
+        ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+            Box::pin(async { Ok(Reply::Appended(None).encode()) })
+        }
+    }
+
+    #[tokio::test]
+    async fn append_of_an_earlier_term_is_not_sent() {
+        let vote = |term| LogVote {
+            term,
+            leader: 1,
+            committed: true,
+        };
+        let log = Arc::new(MemLog::open(&MemDisk::new(), Arc::new(InstantSync)));
+        log.submit(LogWrite::Vote(vote(5)), Box::new(drop)).unwrap();
+        let network = Network::<openraft_rt_tokio::TokioRuntime>::new(
+            Arc::new(Accepting),
+            log,
+            RaftSettings::default(),
+            Stop::new(Arc::new(|fault: &Fault| panic!("{fault}"))),
+        );
+        let address = NodeAddress {
+            peer: "follower:1".into(),
+            api: String::new(),
+        };
+        let mut client = network.client(2, &address, Lane::Log);
+        for (term, is_sent) in [(5, true), (3, false)] {
+            let append = AppendEntriesRequest {
+                vote: from_vote(&vote(term)),
+                prev_log_id: None,
+                leader_commit: None,
+                entries: Vec::new(),
+            };
+            let sent = client.append_entries(append, RPCOption::new(Duration::from_secs(1)));
+            assert_eq!(sent.await.is_ok(), is_sent, "term {term}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_commit_index_rides_with_the_next_entries_or_goes_a_moment_later() {

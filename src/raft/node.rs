@@ -145,6 +145,7 @@ impl<R: NodeRuntime> RaftNode<R> {
         let stop = Stop::new(parts.on_stop);
         let network = Network::new(
             Arc::clone(&parts.transport),
+            Arc::clone(&parts.log),
             parts.settings.clone(),
             stop.clone(),
         );
