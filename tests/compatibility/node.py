@@ -1,0 +1,62 @@
+"""A single node with a manual clock, for recording and checking what a release does."""
+
+import contextlib
+import json
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.error
+import urllib.request
+
+START_SECONDS_MAX = 120
+
+
+class Node:
+    def __init__(self, process, port):
+        self.process = process
+        self.url = f"http://127.0.0.1:{port}"
+
+    def request(self, method, path, body=None, headers=None):
+        """Returns the JSON of a successful response, and raises with the error text otherwise."""
+        data = None if body is None else json.dumps(body).encode()
+        headers = {"Content-Type": "application/json", **(headers or {})}
+        try:
+            with urllib.request.urlopen(urllib.request.Request(self.url + path, data, headers, method=method)) as response:
+                return json.loads(response.read() or "null")
+        except urllib.error.HTTPError as error:
+            raise AssertionError(f"{method} {path}: {error.code} {error.read().decode()}") from None
+
+    def get(self, path):
+        return self.request("GET", path)
+
+    def advance(self, duration):
+        self.request("POST", "/v1/dev/clock:advance", {"by": duration})
+
+
+@contextlib.contextmanager
+def running(binary, data_dir):
+    """Starts a node, and ends it with SIGKILL so that its newest state exists only in the log."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        port = probe.getsockname()[1]
+    command = [binary, "serve", "--dev", "--clock", "manual", "--listen", f"127.0.0.1:{port}", "--data-dir", data_dir]
+    with tempfile.TemporaryFile("w+") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
+        try:
+            node = Node(process, port)
+            deadline = time.monotonic() + START_SECONDS_MAX
+            while not is_serving(node):
+                if process.poll() is not None or time.monotonic() > deadline:
+                    log.seek(0)
+                    raise AssertionError(f"the node did not start:\n{log.read()}")
+                time.sleep(0.05)
+            yield node
+        finally:
+            process.kill()
+
+
+def is_serving(node):
+    try:
+        return bool(node.get("/v1/tenants")["items"])
+    except (OSError, AssertionError):
+        return False
