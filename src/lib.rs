@@ -22,6 +22,9 @@ pub mod crontab;
 pub mod import;
 pub mod node;
 pub mod provider;
+#[cfg(test)]
+#[path = "../jepsen/src/skip.rs"]
+mod skip;
 
 /// For programs in Rust that talk to Punctual: the typed client, the worker loop, the JSON types, and conversions from the
 /// types of `cron`, `chrono-tz` and `chrono`. The crate `punctual-client` alone is a smaller dependency.

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 mod processes;
+#[path = "../jepsen/src/skip.rs"]
+mod skip;
 
 use processes::{PATIENCE, Process, free_address, punctual};
 
@@ -163,7 +165,7 @@ fn a_timer_is_not_taken_without_its_drop_ins() {
 #[test]
 fn a_command_waits_for_a_worker_that_can_become_its_user() {
     if !nix::unistd::geteuid().is_root() {
-        return println!("SKIPPED: only root can change its user");
+        return skip::skip("running a command as another user, which needs root");
     }
     let node = Node::start();
     let tell = "[ \"$(id)\" = \"$(id $LOGNAME)\" ] && echo $USER $PWD $A $PUNCTUAL_SERVER";

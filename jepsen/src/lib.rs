@@ -16,6 +16,7 @@ pub mod links;
 pub mod observe;
 pub mod port;
 pub mod procfs;
+pub mod skip;
 pub mod wait;
 pub mod watcher;
 

@@ -154,7 +154,7 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
         .status()
         .is_ok_and(|status| status.success())
     {
-        return println!("SKIPPED: this user may not mount a tmpfs in a namespace");
+        return jepsen::skip::skip("full disks, because this user may not mount a tmpfs");
     }
     (0..3).for_each(|i| cluster.kill(i));
     for i in 0..3 {

@@ -115,7 +115,7 @@ async fn the_python_example_passes_serves_a_cluster_and_fails_with_planted_mista
         .status()
         .is_ok_and(|status| status.success())
     {
-        return eprintln!("SKIPPED: the example needs python3");
+        return jepsen::skip::skip("the example provider, because python3 is missing");
     }
     let tested = |source: &str| {
         verdict(

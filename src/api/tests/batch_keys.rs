@@ -47,8 +47,8 @@ async fn an_item_is_retried_alone_or_in_another_batch_without_running_twice() {
 #[tokio::test(start_paused = true)]
 async fn full_results_are_the_responses_of_single_submissions() {
     let api = Node::leading();
-    let body = json!({"items": [item(1), {"priority": 99}], "idempotency_keys": ["A", "B"]})
-        .to_string();
+    let body =
+        json!({"items": [item(1), {"priority": 99}], "idempotency_keys": ["A", "B"]}).to_string();
     let prefer = [("prefer", "return=representation")];
     let full = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
     let key = [("idempotency-key", "A")];

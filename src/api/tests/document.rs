@@ -1,5 +1,8 @@
 //! The OpenAPI document describes exactly what the router knows.
 
+#[path = "../../../jepsen/src/skip.rs"]
+mod skip;
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -247,7 +250,7 @@ async fn the_calls_of_the_clients_are_those_of_the_document() {
         .args((!writes).then_some("--check"))
         .output();
     let Ok(run) = run else {
-        return eprintln!("SKIPPED: the calls of the clients, because python3 is missing");
+        return skip::skip("the generated calls of the clients, because python3 is missing");
     };
     assert!(
         run.status.success(),

@@ -182,7 +182,7 @@ fn debians_cron_takes_the_same_lines() {
     let is_debians = std::fs::read_to_string("/var/lib/dpkg/info/cron.list")
         .is_ok_and(|files| files.contains(program));
     if !is_debians || !takes("* * * * * true") {
-        return println!("SKIPPED: Debian's crontab with -n is not installed");
+        return crate::skip::skip("the comparison with Debian's crontab, which is not installed");
     }
     assert!(!takes("61 * * * * true"));
     for case in cases().iter().filter(|c| c["dialect"].is_null()) {

@@ -55,7 +55,7 @@ fn ours(expression: &str, after: i64, zones: &ZoneData) -> Option<Vec<i64>> {
 #[test]
 fn systemd_names_the_same_times() {
     if theirs("daily Europe/Berlin", 0).is_none() {
-        return println!("SKIPPED: systemd-analyze or its zone data is not installed");
+        return crate::skip::skip("the comparison with systemd-analyze, which is not installed");
     }
     let zones = ZoneData::bundled();
     let mut wrong = Vec::new();

@@ -109,10 +109,18 @@ fn absurd_limits_neither_panic_nor_admit_without_end() {
         rate(u32::MAX, Millis(1), u32::MAX),
         rate(1, Millis(u64::MAX), u32::MAX),
     ];
+    let none = rate(0, Millis::ZERO, 0);
+    let first = take(&none, 0, NOW).expect("zeros count as one");
+    assert!(take(&none, first, NOW).is_err(), "zeros are not unlimited");
     for rate in extremes {
         for at in [Timestamp::MIN, Timestamp::EPOCH, NOW, Timestamp::MAX] {
             for tat_ns in [0, u64::MAX / 2, u64::MAX] {
-                let _ = take(&rate, tat_ns, at);
+                let case = format!("{rate:?} at {at:?} after {tat_ns}");
+                match take(&rate, tat_ns, at) {
+                    // Each grant moves the arrival time on, so grants at one instant run out. The end of time cannot move.
+                    Ok(next) => assert!(next > tat_ns || next == u64::MAX, "{case}"),
+                    Err(until) => assert!(until > at, "{case}"),
+                }
             }
         }
     }
