@@ -56,8 +56,9 @@ export class Connection {
       request.signal?.throwIfAborted();
       const origin = this.#current;
       const timeout = Math.max(Math.min(deadline - performance.now(), wait + ATTEMPT_MS), 10);
+      let response: HttpResponse | undefined;
       try {
-        const response = await this.#transport(origin, { ...request, headers }, timeout);
+        response = await this.#transport(origin, { ...request, headers }, timeout);
         const value = valueOf(origin, request, response);
         const leader = response.header("x-leader");
         if (leader && this.#followsLeader) this.#follow(leader, origin);
@@ -66,6 +67,8 @@ export class Connection {
         request.signal?.throwIfAborted();
         if (!(error instanceof Unavailable)) throw error;
         if (error.elsewhere) this.#leave(origin);
+        // A node that responds 503 during an election may be the next leader.
+        if (error.elsewhere && response?.status !== 503) this.#avoid(origin);
         if (once) throw error;
         if (error.elsewhere && this.servers.includes(origin)) failedNodes += 1;
         let pause = 0;
@@ -81,7 +84,6 @@ export class Connection {
   }
 
   #leave(origin: string): void {
-    this.#avoid(origin);
     if (this.#current !== origin) return; // Another request has already moved on.
     if (this.servers.includes(origin)) this.#index = (this.#index + 1) % this.servers.length;
     this.#current = this.servers[this.#index]!;

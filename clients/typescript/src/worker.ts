@@ -323,8 +323,13 @@ export class Worker {
     this.#waiting = [];
     for (const held of waiting) {
       if (this.#discard(held, now)) continue;
-      if (held.isConfirmed && this.#running < this.#slots) this.#startSlot(held);
-      else this.#waiting.push(held);
+      if (held.isConfirmed && this.#running < this.#slots) {
+        this.#startSlot(held);
+      } else {
+        // Another job may have taken its slot while it waited for confirmation.
+        held.isPrefetched ||= held.isConfirmed;
+        this.#waiting.push(held);
+      }
     }
   }
 

@@ -126,6 +126,16 @@ test("requests go to the leader when it is one of the servers", async () => {
   assert.deepEqual([other.requests.length, leader.requests.length], [1, 2]);
 });
 
+test("a node that had no leader is followed as soon as it becomes the leader", async () => {
+  const leader = await mockServer((request) =>
+    leader.requests.length === 1 ? problem(503, "no_leader") : accept(request),
+  );
+  const other = await follower(leader);
+  const client = new Client({ server: [leader.url, other.url] });
+  for (const n of range(3)) await submit(client, n);
+  assert.deepEqual([other.requests.length, leader.requests.length], [1, 3]);
+});
+
 test("an unlisted leader is used once it accepts the token, and avoided after it fails", async () => {
   let isUp = true;
   const leader = await mockServer((request) =>
