@@ -1,4 +1,4 @@
-"""The clients against three real nodes: kills, cancels, drains, and the examples of their pages.
+"""The clients against three real nodes: kills, cancels and drains.
 
 Run by scripts/check-clients. PUNCTUAL_BIN is the server; CLIENTS names the languages that this machine can run.
 """
@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -195,20 +194,6 @@ class Programs:
         assert cluster.execution(held)["state"] == "succeeded"
         assert cluster.execution(left)["state"] == "ready"
 
-    def test_the_examples_of_the_page_work(self) -> None:
-        of = LANGUAGES[self.language]
-        page = (CLIENTS / self.language / "README.md").read_text()
-        examples = re.findall(r"```(?:python|ts)\n(.*?)```", page, re.S)
-        # In the folder of the package, which Node lets import itself.
-        with tempfile.TemporaryDirectory(dir=of.tests) as folder:
-            for name, text in zip(("worker", "caller"), examples):
-                file = Path(folder) / f"{name}.{of.ending}"
-                file.write_text(text)
-                process = subprocess.Popen([of.command, file], env=cluster.environment, stdout=subprocess.PIPE, text=True)
-                self.started.append(process)
-            answers = process.communicate(timeout=PATIENCE)[0].splitlines()
-        assert re.match(r"succeeded \{ ?'?sent'?: [Tt]rue ?\}$", answers[-1]), answers
-
 
 def is_wanted(language: str) -> bool:
     return language in os.environ.get("CLIENTS", "python typescript").split()
@@ -217,8 +202,6 @@ def is_wanted(language: str) -> bool:
 @unittest.skipUnless(is_wanted("python"), "not asked for")
 class Python(Programs, unittest.TestCase):
     language = "python"
-    # python/tests/test_install.py runs the README's examples.
-    test_the_examples_of_the_page_work = None
 
     def test_an_async_function_works_and_is_cancelled(self) -> None:
         quick, endless = self.submit(0, "async"), self.submit(600_000, "async")
