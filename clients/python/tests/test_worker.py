@@ -267,20 +267,22 @@ def test_prefetch_follows_the_duration_of_jobs(monkeypatch, seconds, wanted):
     assert held.claim() == wanted
 
 
-def test_jobs_with_a_short_time_limit_turn_prefetch_off(monkeypatch):
-    held = Held(monkeypatch, slots=2)
-    held.claim(deadline_at="2030-01-01T00:00:01Z")
-    held.finish_running(0.0001)
-    assert held.claim() == 2
-
-
-def prefetched(monkeypatch):
+def prefetched(monkeypatch, **fields):
     held = Held(monkeypatch, slots=2)
     held.claim()
     held.finish_running(0.0001)
-    held.claim()
     assert held.actions() == ["complete"] * 2
+    held.claim(**fields)
     return held
+
+
+@pytest.mark.parametrize("fields", [{"deadline_at": "2030-01-01T00:00:01Z"}, {"max_attempts": 1}, {"attempt": 2}])
+def test_jobs_that_waiting_could_harm_are_not_held(monkeypatch, fields):
+    held = prefetched(monkeypatch, **fields)
+    assert held.actions() == ["release"] * 32
+    for _ in range(20):
+        held.finish_running(0.0001)
+        assert held.claim(**fields) == 2
 
 
 def test_prefetched_jobs_are_released_when_the_slots_stay_busy(monkeypatch):
@@ -314,7 +316,7 @@ def test_an_idle_worker_gets_the_jobs_behind_a_slow_one_with_no_attempt_spent(cl
             job.stop_requested.wait(PATIENCE)
 
     idle.job()(lambda job: None)
-    submitted = [submit(client, queue, payload) for payload in [0, "slow", 0, 0, 0, 0]]
+    submitted = [submit(client, queue, payload, retry={}) for payload in [0, "slow", 0, 0, 0, 0]]
     with serving(busy):
         assert is_slow.wait(PATIENCE)
         with serving(idle):

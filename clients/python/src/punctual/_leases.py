@@ -24,7 +24,6 @@ _PREFETCH_PER_SLOT = 16
 _PREFETCH_MAX = 256
 # A prefetched job that has waited this long is released, so that an idle worker can take it.
 _WAIT_SECONDS_MAX = 0.25
-# Waiting counts against a job's time limit, so prefetch stays off while jobs have a limit this short.
 _SHORT_LIMIT_SECONDS = 10.0
 _ITEMS_MAX = 1_000
 _REPORT_BYTES_MAX = 1 << 20
@@ -81,6 +80,8 @@ class Leases:
             else:
                 self._unconfirmed.add(job)
         self.advance()
+        if not all(map(_can_wait, self._ready)):
+            self._end_prefetch()
         if min(first_timer, now + _WAIT_SECONDS_MAX if self._ready else math.inf) < self.timer_at:
             self.timers_changed.notify()
 
@@ -155,17 +156,20 @@ class Leases:
                 times.append(job._renew_at)
         self.advance()
         if self._ready and self._ready[0]._ready_at + _WAIT_SECONDS_MAX <= now:
-            # Jobs have become slow. Prefetch resumes when the average has come down again.
-            self._duration, self._prefetch = max(self._duration or 0, _WAIT_SECONDS_MAX), 0
-            self._release_waiting("prefetched, but no slot became free")
-            self.advance()
+            self._end_prefetch()
         elif self._ready:
             times.append(self._ready[0]._ready_at + _WAIT_SECONDS_MAX)
         return min(times, default=math.inf)
 
+    def _end_prefetch(self) -> None:
+        """Releases the prefetched jobs. Prefetch resumes when short jobs have brought the average down again."""
+        self._duration, self._prefetch = max(self._duration or 0, _WAIT_SECONDS_MAX), 0
+        self._release_waiting("prefetched, but no slot was free")
+        self.advance()
+
     def _learn(self, job: Job, now: float) -> None:
         took = now - job._started_at
-        if job._time_up is not None and job._time_up - job._ready_at < _SHORT_LIMIT_SECONDS:
+        if not _can_wait(job):
             took = max(took, _WAIT_SECONDS_MAX)
         self._duration = average = took if self._duration is None else self._duration + (took - self._duration) / 8
         jobs_per_slot = _PREFETCH_SECONDS / max(average, 1e-6)
@@ -182,3 +186,13 @@ class Leases:
             self.forget(job)
         else:
             self._finished.append((job, report))
+
+
+def _can_wait(job: Job) -> bool:
+    """Whether a job may be prefetched. Waiting counts against its time limit, and a crash of the worker costs it an attempt.
+
+    So only a first attempt that is not also the last may wait. That keeps a job that crashes workers from using up the
+    attempts of the jobs behind it.
+    """
+    has_time = job._time_up is None or job._time_up - job._ready_at >= _SHORT_LIMIT_SECONDS
+    return has_time and job.attempt == 1 < job.lease["max_attempts"]

@@ -46,7 +46,7 @@ def make_job(payload: Any = None, *, stop_reason: str | None = None, **lease: An
         raise TypeError(f"a lease has no field {min(unknown)!r}")
     fields = {
         **dict.fromkeys(Lease.__annotations__), "payload": to_json(payload), "execution_id": "test-1", "kind": "test",
-        "tenant": "default", "queue": "default", "attempt": 1, "max_attempts": 1, "fencing_token": 1, "cause": "submitted",
+        "tenant": "default", "queue": "default", "attempt": 1, "max_attempts": 15, "fencing_token": 1, "cause": "submitted",
         "labels": {}, "lateness_ms": 0, "lease_ms": 30_000, "expires_in_ms": 30_000, **lease,
     }  # fmt: skip
     job = Job(cast(Lease, fields), monotonic(), None, 5.0)
