@@ -1595,14 +1595,15 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
         idempotency_key: str | None = None,
+        prefer: str | None = None,
     ) -> SubmitBatchResult:
-        """Submits up to 1,000 executions, each on its own."""
+        """Submits up to 1,000 executions. Each is accepted or rejected on its own."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions:batch",
             body,
             query={"dry_run": dry_run, "reason": reason},
-            headers={"Idempotency-Key": idempotency_key},
+            headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
 
     async def list_keys(

@@ -2972,17 +2972,21 @@ StepStatus = Literal["queued", "blocked", "sending", "unknown", "succeeded", "fa
 
 
 class SubmitBatch(TypedDict):
-    """Body of `executions:batch`: at most 1,000, each as a submission of its own."""
+    """Request body of `executions:batch`. Each item is accepted or rejected on its own."""
 
+    idempotency_keys: NotRequired[list[str | None] | None]
+    """One key or `null` for each item. A key means the same as the `Idempotency-Key` header of a single submission with
+    that item as its body, so an item can be retried alone or in another batch. Do not also send the header.
+    """
     items: list[SubmitExecution]
     """The submissions, at most 1,000."""
 
 
 class SubmitBatchResult(TypedDict):
-    """Answer of `executions:batch`; each submission has a result of its own."""
+    """Response body of `executions:batch`."""
 
     items: list[SubmitResult]
-    """One for each submission, in request order."""
+    """One result for each submission, in request order."""
 
 
 class SubmitExecution(TypedDict):
@@ -3035,14 +3039,20 @@ class SubmitExecution(TypedDict):
 
 
 class SubmitResult(TypedDict):
-    """What became of one submission of a batch."""
+    """The result of one submission in a batch."""
 
+    etag: NotRequired[str | None]
+    """The execution's `ETag`. Present together with `execution`."""
+    execution: NotRequired[Execution | None]
+    """The response body that the item would have received alone. Present only with `Prefer: return=representation`."""
     execution_id: str | None
-    """Id of the new execution, or of the existing one; `null` when refused."""
+    """Id of the new or existing execution; `null` if the item was rejected."""
     outcome: str | None
-    """`created`, `existing`, `replaced`; `null` when refused."""
+    """`created`, `existing` or `replaced`; `null` if the item was rejected."""
+    replayed: NotRequired[bool | None]
+    """Present and `true` if this is the stored result of an earlier request with the same idempotency key."""
     result: ItemStatus
-    """Status and, when refused, why."""
+    """The HTTP status that the item would have received alone, and the error if it was rejected."""
 
 
 # Whether a resource is as its manifest says.
@@ -4992,14 +5002,15 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
         idempotency_key: str | None = None,
+        prefer: str | None = None,
     ) -> SubmitBatchResult:
-        """Submits up to 1,000 executions, each on its own."""
+        """Submits up to 1,000 executions. Each is accepted or rejected on its own."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions:batch",
             body,
             query={"dry_run": dry_run, "reason": reason},
-            headers={"Idempotency-Key": idempotency_key},
+            headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
 
     def list_keys(
