@@ -13,6 +13,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 mod processes;
+#[path = "console/teams.rs"]
+mod teams;
 
 use processes::{PATIENCE, Process, free_address, punctual};
 
@@ -167,7 +169,7 @@ fn a_minute_of_the_forecast_leads_to_its_schedules() {
 fn a_schedule_is_tried_made_run_and_edited_with_forms() {
     let data = tempfile::tempdir().expect("a directory");
     let (_node, browser) = started(&data, &["--dev"]);
-    assert!(browser.get("/").body.contains("Nothing needs you"));
+    assert!(browser.get("/").body.contains("Nothing needs attention"));
 
     let form = "/do/createSchedule?tenant=default&back=/t/default/schedules";
     let key = browser.get(form).hidden("idempotency-key");
@@ -263,7 +265,7 @@ fn of_two_who_edit_the_second_sees_what_the_first_changed() {
     assert_eq!(edit(&first, "/priority", "9").status, 303);
     let told = edit(&second, "/queue", "billing");
     assert!(
-        told.status == 200 && told.body.contains("Somebody changed it meanwhile"),
+        told.status == 200 && told.body.contains("Someone else changed this"),
         "{}",
         told.body
     );
@@ -271,7 +273,7 @@ fn of_two_who_edit_the_second_sees_what_the_first_changed() {
     assert_eq!(edit(&told, "/queue", "billing").status, 303);
     // Nothing is lost that only one of them touched.
     let page = browser.get("/t/default/schedules/billing.close/versions");
-    assert_eq!(page.body.matches("Bring back").count(), 2, "{}", page.body);
+    assert_eq!(page.body.matches(">Restore<").count(), 2, "{}", page.body);
 }
 
 #[test]

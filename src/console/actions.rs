@@ -4,7 +4,9 @@
 //! table of calls. Callers: buttons, and [`crate::form`].
 
 mod control;
+mod schedule;
 
+use self::schedule::{NEW_SCHEDULE, SCHEDULE};
 use crate::show::encoded;
 
 /// Something to do.
@@ -60,6 +62,14 @@ pub(crate) struct Field {
     pub(crate) label: &'static str,
     pub(crate) hint: &'static str,
     pub(crate) kind: Kind,
+    /// The heading of the group that starts with this field; empty if it continues a group.
+    pub(crate) heading: &'static str,
+}
+
+impl Field {
+    const fn starts(self, heading: &'static str) -> Self {
+        Self { heading, ..self }
+    }
 }
 
 /// What a field holds.
@@ -70,6 +80,8 @@ pub(crate) enum Kind {
     Lines,
     Number,
     Json,
+    /// An object of strings, as one name and value per line with this separator.
+    Pairs(&'static str),
     /// One of these words, or nothing.
     Choice(&'static [&'static str]),
 }
@@ -80,153 +92,47 @@ const fn field(place: &'static str, label: &'static str, hint: &'static str, kin
         label,
         hint,
         kind,
+        heading: "",
     }
 }
 
-const REASON: Field = field(
-    "reason",
-    "Why",
-    "For the audit log, and for whoever wonders later.",
-    Kind::Text,
-);
+const REASON: Field = field("reason", "Reason", "Recorded in the audit log.", Kind::Text);
 const UNTIL: Field = field(
     "/until",
     "Until",
-    "Such as 2027-03-01T09:00:00Z. Empty: until somebody resumes it.",
+    "For example 2027-03-01T09:00:00Z. If empty, it stays paused until it is resumed.",
     Kind::Text,
 );
 const PAYLOAD: Field = field(
     "/payload",
     "Payload",
-    "JSON, given to the worker.",
+    "JSON that is passed to the worker.",
     Kind::Json,
 );
 const QUEUE: Field = field(
     "/queue",
     "Queue",
-    "Comes into being when it is first named.",
+    "Created automatically if it does not exist.",
     Kind::Text,
 );
 const PRIORITY: Field = field(
     "/priority",
     "Priority",
-    "0 to 9; 9 goes first.",
+    "From 0 (lowest) to 9 (highest).",
     Kind::Number,
 );
 const MAX_LEASED: Field = field(
     "/max_leased",
-    "Most at a time",
-    "Live leases; the rest waits. Empty: no bound.",
+    "Maximum running",
+    "Further executions wait. No limit if empty.",
     Kind::Number,
 );
-const DELAY: Field = field("/delay", "In", "Such as 10m. Empty: at once.", Kind::Text);
-
-/// Those of a new one but its name.
-const SCHEDULE: &[Field] = NEW_SCHEDULE.split_at(1).1;
-
-const NEW_SCHEDULE: &[Field] = &[
-    field(
-        "/schedule_id",
-        "Name",
-        "Such as billing.close. Empty: one is made up.",
-        Kind::Text,
-    ),
-    field("/description", "Description", "", Kind::Text),
-    field(
-        "/rule/cron",
-        "Cron",
-        "Such as 30 9 * * MON-FRI. Give one rule, and leave the others empty.",
-        Kind::Text,
-    ),
-    field(
-        "/rule/every",
-        "Every",
-        "Such as 15m, in elapsed time.",
-        Kind::Text,
-    ),
-    field(
-        "/rule/at",
-        "Once, at",
-        "An instant, or a local time such as 2027-03-01T09:00:00.",
-        Kind::Text,
-    ),
-    field(
-        "/rule/after_end",
-        "After the last end",
-        "Such as 10m after the last execution ended.",
-        Kind::Text,
-    ),
-    field(
-        "/rule/rrule",
-        "RFC 5545 rule",
-        "Such as FREQ=MONTHLY;BYDAY=-1FR.",
-        Kind::Lines,
-    ),
-    field(
-        "/rule/time_zone",
-        "Time zone",
-        "Such as Europe/Berlin. Empty: UTC.",
-        Kind::Text,
-    ),
-    QUEUE,
-    field(
-        "/kind",
-        "Kind",
-        "The handler that a worker must have. Empty: the name of the schedule.",
-        Kind::Text,
-    ),
-    PAYLOAD,
-    PRIORITY,
-    field(
-        "/concurrency_key",
-        "Concurrency key",
-        "Limits how many with the same key run together.",
-        Kind::Text,
-    ),
-    field(
-        "/misfire/policy",
-        "When it is late",
-        "After an outage: which of the missed times run.",
-        Kind::Choice(&["skip", "fire_latest", "fire_all"]),
-    ),
-    field(
-        "/overlap/policy",
-        "While one still runs",
-        "What happens to the next one.",
-        Kind::Choice(&["allow", "skip", "buffer_one", "buffer", "cancel_running"]),
-    ),
-    field(
-        "/retry/max_attempts",
-        "Attempts",
-        "In all, the first one included.",
-        Kind::Number,
-    ),
-    field(
-        "/timeouts/attempt",
-        "Time for an attempt",
-        "Such as 5m. Empty: no bound.",
-        Kind::Text,
-    ),
-    field(
-        "/http/url",
-        "URL to call",
-        "Instead of kind and payload: a node calls it, and no worker is needed.",
-        Kind::Text,
-    ),
-    field(
-        "/notify/http/url",
-        "When it fails, tell",
-        "A URL to post to, such as an incoming webhook of Slack.",
-        Kind::Text,
-    ),
-    field(
-        "/pause_after_failures",
-        "Pause after failures",
-        "Final failures in a row. Empty: never.",
-        Kind::Number,
-    ),
-    REASON,
-];
+const DELAY: Field = field(
+    "/delay",
+    "Delay",
+    "For example 10m. No delay if empty.",
+    Kind::Text,
+);
 
 const fn action(
     call: &'static str,
@@ -248,20 +154,20 @@ const fn action(
 
 const RATE: Field = field(
     "/rate",
-    "At most a second",
-    "So that other work is not held up.",
+    "Maximum per second",
+    "Limits the load on other jobs.",
     Kind::Number,
 );
 const CANARY: Field = field(
     "/canary",
-    "Try so many first",
-    "The rest waits until each of them was tried.",
+    "Canary executions",
+    "The rest wait until this many have been attempted.",
     Kind::Number,
 );
 const MAX_FAILED: Field = field(
     "/max_failed",
-    "Stop when more fail than",
-    "Percent, at their first attempt.",
+    "Failure limit in percent",
+    "Pauses the operation if more fail their first attempt.",
     Kind::Number,
 );
 
@@ -283,8 +189,8 @@ const ACTIONS: &[Action] = &[
         then: Then::Schedule,
         ..action(
             "putSchedule",
-            "Bring back",
-            "It is as it was then.",
+            "Restore",
+            "The earlier version was restored.",
             SCHEDULE,
         )
     },
@@ -297,7 +203,7 @@ const ACTIONS: &[Action] = &[
             field(
                 "/catch_up",
                 "Catch up",
-                "What runs of the times that the pause covered.",
+                "Which runs missed during the pause to start.",
                 Kind::Choice(&["none", "latest", "all"]),
             ),
             REASON,
@@ -308,12 +214,12 @@ const ACTIONS: &[Action] = &[
         ..action(
             "triggerSchedule",
             "Run now",
-            "Created. This is it.",
+            "The execution was created.",
             &[
                 field(
                     "/payload",
                     "Payload",
-                    "JSON, instead of the schedule's own. Empty: that one.",
+                    "JSON that replaces the schedule's payload for this run.",
                     Kind::Json,
                 ),
                 REASON,
@@ -326,15 +232,20 @@ const ACTIONS: &[Action] = &[
         ..action(
             "backfillSchedule",
             "Backfill",
-            "It has begun.",
+            "The operation has started.",
             &[
                 field(
                     "/from",
                     "From",
-                    "The first time at the earliest, such as 2027-03-01T00:00:00Z.",
+                    "Start of the range, for example 2027-03-01T00:00:00Z.",
                     Kind::Text,
                 ),
-                field("/to", "To before", "In the past, too.", Kind::Text),
+                field(
+                    "/to",
+                    "To",
+                    "End of the range (exclusive), which must be in the past.",
+                    Kind::Text,
+                ),
                 RATE,
                 CANARY,
                 MAX_FAILED,
@@ -347,19 +258,19 @@ const ACTIONS: &[Action] = &[
         then: Then::Operation,
         ..action(
             "createOperation",
-            "Begin",
-            "It has begun.",
+            "Start operation",
+            "The operation has started.",
             &[RATE, CANARY, MAX_FAILED, REASON],
         )
     },
     action("pauseOperation", "Pause", "Paused.", &[REASON]),
-    action("resumeOperation", "Resume", "It goes on.", &[REASON]),
+    action("resumeOperation", "Resume", "Resumed.", &[REASON]),
     Action {
         is_grave: true,
         ..action(
             "abortOperation",
-            "End it",
-            "It has ended; what was done stays done.",
+            "Abort",
+            "The operation was aborted. Changes that it already made are kept.",
             &[REASON],
         )
     },
@@ -369,7 +280,7 @@ const ACTIONS: &[Action] = &[
         ..action(
             "deleteSchedule",
             "Delete",
-            "The schedule is gone.",
+            "The schedule was deleted.",
             &[REASON],
         )
     },
@@ -378,14 +289,9 @@ const ACTIONS: &[Action] = &[
         ..action(
             "submitExecution",
             "New execution",
-            "Created. This is it.",
+            "The execution was created.",
             &[
-                field(
-                    "/kind",
-                    "Kind",
-                    "The handler that a worker must have.",
-                    Kind::Text,
-                ),
+                field("/kind", "Kind", "Selects the worker's handler.", Kind::Text),
                 QUEUE,
                 PAYLOAD,
                 DELAY,
@@ -399,12 +305,12 @@ const ACTIONS: &[Action] = &[
         ..action(
             "cancelExecution",
             "Cancel",
-            "It is cancelled, or its worker will be told.",
+            "Cancellation requested. A running execution stops when its worker receives the request.",
             &[
                 field(
                     "/mode",
-                    "If a worker has it",
-                    "request: the worker is told, and ends it. now: its lease ends at once.",
+                    "If it is running",
+                    "request asks the worker to stop. now revokes the lease immediately.",
                     Kind::Choice(&["request", "now"]),
                 ),
                 REASON,
@@ -414,18 +320,18 @@ const ACTIONS: &[Action] = &[
     action(
         "retryExecutionNow",
         "Retry now",
-        "It may run now.",
+        "The execution is ready to run.",
         &[REASON],
     ),
     action(
         "rescheduleExecution",
         "Reschedule",
-        "It has another time.",
+        "Rescheduled.",
         &[
             field(
                 "/due_at",
                 "At",
-                "Such as 2027-03-01T09:00:00Z. Or:",
+                "For example 2027-03-01T09:00:00Z. Or give a delay instead.",
                 Kind::Text,
             ),
             DELAY,
@@ -437,7 +343,7 @@ const ACTIONS: &[Action] = &[
         ..action(
             "replayExecution",
             "Replay",
-            "It runs again. This is the new one.",
+            "Replayed. This is the new execution.",
             &[REASON],
         )
     },
@@ -447,7 +353,7 @@ const ACTIONS: &[Action] = &[
         ..action(
             "deleteExecution",
             "Delete",
-            "The execution is gone from history.",
+            "The execution was deleted.",
             &[REASON],
         )
     },
@@ -463,14 +369,14 @@ const ACTIONS: &[Action] = &[
                 MAX_LEASED,
                 field(
                     "/max_pending",
-                    "Most that wait",
-                    "For one more, submitting is refused. Empty: no bound.",
+                    "Maximum pending",
+                    "Further submissions are rejected. No limit if empty.",
                     Kind::Number,
                 ),
                 field(
                     "/order",
                     "Order",
-                    "Who goes first: tenants by their share, or priorities.",
+                    "Whether tenant shares or priorities are considered first.",
                     Kind::Choice(&["fair_first", "priority_first"]),
                 ),
                 REASON,
@@ -489,47 +395,52 @@ const ACTIONS: &[Action] = &[
                 field(
                     "/weight",
                     "Weight",
-                    "Its share of the leases in a queue, against others.",
+                    "The tenant's share of each queue, relative to other tenants.",
                     Kind::Number,
                 ),
                 MAX_LEASED,
                 field(
                     "/schedules_max",
-                    "Most schedules",
-                    "Empty: no bound.",
+                    "Maximum schedules",
+                    "No limit if empty.",
                     Kind::Number,
                 ),
                 field(
                     "/open_executions_max",
-                    "Most open executions",
-                    "Empty: no bound.",
+                    "Maximum open executions",
+                    "No limit if empty.",
                     Kind::Number,
                 ),
                 REASON,
             ],
         )
     },
-    action("drainWorker", "Drain", "It is told to claim no more.", &[]),
+    action(
+        "drainWorker",
+        "Drain",
+        "The worker will take no new jobs.",
+        &[],
+    ),
     Action {
         is_grave: true,
         ..action(
             "signOffWorker",
-            "Sign off",
-            "Its leases are given back.",
+            "Remove",
+            "The worker was removed and its executions were requeued.",
             &[],
         )
     },
     action(
         "pauseCluster",
         "Pause everything",
-        "Nothing fires or is granted now.",
+        "The cluster is paused. No schedule fires and no execution starts.",
         &[REASON, UNTIL],
     ),
     action("resumeCluster", "Resume", "Resumed.", &[REASON]),
     action(
         "transferLeadership",
-        "Hand over leadership",
-        "Another node was asked to lead.",
+        "Transfer leadership",
+        "Leadership transfer was requested.",
         &[],
     ),
     Action {
@@ -539,10 +450,15 @@ const ACTIONS: &[Action] = &[
     action(
         "acceptClock",
         "Accept the clock",
-        "Time follows the leader's wall clock.",
+        "The cluster now follows the leader's wall clock.",
         &[],
     ),
-    action("takeSnapshot", "Take a snapshot", "Taken.", &[]),
+    action(
+        "takeSnapshot",
+        "Take a snapshot",
+        "The snapshot was taken.",
+        &[],
+    ),
 ];
 
 impl Action {

@@ -4,9 +4,7 @@
 //! its input. Callers: [`crate::answer`] for what is posted, [`crate::pages`] for the page of an action.
 
 mod next;
-
-use std::collections::BTreeMap;
-use std::time::Duration;
+mod request;
 
 use askama::Template;
 use punctual_api::call::parse_query;
@@ -18,10 +16,10 @@ use punctual_wire::{
 use crate::actions::{Action, Field, Kind, Source};
 use crate::frame::Frame;
 use crate::pages::{drawn, see};
-use crate::pointers::{Node, at};
+use crate::pointers::at;
 use crate::session;
 use crate::show::is_local;
-use crate::visitor::{Refused, Target, Visitor, problem, read};
+use crate::visitor::{Refused, Target, Visitor, read};
 
 /// Names that a form has beside its fields.
 const REVISION: &str = "if-match";
@@ -49,6 +47,15 @@ impl Fields {
     }
 }
 
+impl Field {
+    /// Whether an error at `pointer` is about this field.
+    fn has(&self, pointer: &str) -> bool {
+        let pointer = pointer.strip_prefix("query:").unwrap_or(pointer);
+        let inside = pointer.strip_prefix(self.place);
+        inside.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
 /// An input as it is drawn.
 struct Input {
     field: &'static Field,
@@ -68,15 +75,8 @@ impl Input {
         }
     }
 
-    /// Whether what stands at a pointer came from here.
-    fn has(&self, pointer: &str) -> bool {
-        let pointer = pointer.strip_prefix("query:").unwrap_or(pointer);
-        let inside = pointer.strip_prefix(self.field.place);
-        inside.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-
     fn has_lines(&self) -> bool {
-        matches!(self.field.kind, Kind::Lines | Kind::Json)
+        matches!(self.field.kind, Kind::Lines | Kind::Json | Kind::Pairs(_))
     }
 }
 
@@ -110,6 +110,7 @@ impl Tried {
 struct Form<'a> {
     f: &'a Frame,
     action: &'static Action,
+    verb: &'static str,
     about: &'static str,
     /// What it is done to.
     object: &'a str,
@@ -129,17 +130,22 @@ impl Form<'_> {
         self.action.is_tried && self.tried.as_ref().is_some_and(is_known)
     }
 
+    fn has_wrong_inputs(&self) -> bool {
+        self.inputs.iter().any(|input| !input.error.is_empty())
+    }
+
     /// What is wrong with the call, but with none of its fields.
     fn elsewhere(&self) -> Vec<&FieldError> {
         let errors = self.problem.iter().flat_map(|problem| &problem.errors);
         errors
-            .filter(|error| self.inputs.iter().all(|input| !input.has(&error.pointer)))
+            .filter(|error| {
+                self.inputs
+                    .iter()
+                    .all(|input| !input.field.has(&error.pointer))
+            })
             .collect()
     }
 }
-
-/// Body and query of a call.
-type Sent = (Node, Vec<(&'static str, String)>);
 
 /// An action on something, as its address says.
 struct Doing<'a> {
@@ -158,8 +164,8 @@ impl<'a> Doing<'a> {
         let named = |name: &str| visitor.param(name).map(str::to_owned);
         let target = visitor.call_of(call, named).ok_or_else(Refused::no_page)?;
         if !visitor.may(call) {
-            let detail = "Your token has another role. Ask somebody whose token may do it.";
-            return Err(Refused::new(403, "You may not do this", detail));
+            let detail = "Your token's roles do not allow this action.";
+            return Err(Refused::new(403, "Permission denied", detail));
         }
         let reader = match action.source {
             Source::Nothing => None,
@@ -181,6 +187,18 @@ impl<'a> Doing<'a> {
             present,
             begin,
         })
+    }
+
+    /// The page's title. A bulk operation is named after its action.
+    fn verb(&self) -> &'static str {
+        match (self.action.call, self.visitor.param("/action")) {
+            ("createOperation", Some("replay")) => "Replay dead letters",
+            ("createOperation", Some("discard")) => "Discard dead letters",
+            ("createOperation", Some("cancel")) => "Cancel executions",
+            ("createOperation", Some("pause_schedules")) => "Pause schedules",
+            ("createOperation", Some("resume_schedules")) => "Resume schedules",
+            _ => self.action.verb,
+        }
     }
 
     /// The name of what it is done to.
@@ -249,7 +267,7 @@ impl<'a> Doing<'a> {
             };
             let errors = problem.iter().flat_map(|problem| &problem.errors);
             let errors = errors
-                .filter(|error| input.has(&error.pointer))
+                .filter(|error| input.field.has(&error.pointer))
                 .map(|error| error.detail.as_str());
             input.error = errors.collect::<Vec<_>>().join("; ");
             input
@@ -272,6 +290,7 @@ impl<'a> Doing<'a> {
         drawn(&Form {
             f,
             action: self.action,
+            verb: self.verb(),
             about: self.target.about,
             object: self.object(),
             back: self.back(),
@@ -282,99 +301,6 @@ impl<'a> Doing<'a> {
             problem,
             tried,
         })
-    }
-
-    /// Body and query of the call.
-    fn read(&self, sent: &Fields) -> Result<Sent, Problem> {
-        // What replaces an object begins with all of it.
-        let mut body = Node::Object(match self.target.method {
-            "PUT" => Node::opened(&self.begin),
-            _ => BTreeMap::new(),
-        });
-        if let Node::Object(members) = &mut body {
-            // The condition is in a header, and says what the visitor saw.
-            members.remove("revision");
-        }
-        for (place, text) in self.given() {
-            body.set(place, Json::from_value(&text).unwrap_or_default());
-        }
-        let (mut query, mut problem) = (Vec::new(), Problem::default());
-        for field in self.action.fields {
-            let text = plain(sent.get(field.place).unwrap_or_default());
-            let before = match self.target.method {
-                "PUT" => Some(field.text_of(&self.begin)),
-                _ => sent.get(&format!("{BEFORE}{}", field.place)).map(plain),
-            };
-            if before.map_or(text.is_empty(), |before| before == text) {
-                continue;
-            }
-            match field.value_of(&text) {
-                _ if !field.place.starts_with('/') => query.push((field.place, text)),
-                // A call without its URL is no call, and notices without their call go nowhere.
-                Ok(value) if value.is_null() && field.place.ends_with("/url") => {
-                    let whole = field.place.split('/').nth(1).unwrap_or_default();
-                    body.set(&format!("/{whole}"), value);
-                }
-                Ok(value) => body.set(field.place, value),
-                Err(detail) => problem.errors.push(punctual_wire::FieldError {
-                    pointer: field.place.to_owned(),
-                    code: "invalid".to_owned(),
-                    detail,
-                }),
-            }
-        }
-        match problem.errors.is_empty() {
-            true => Ok((body, query)),
-            false => Err(problem),
-        }
-    }
-
-    async fn send(&self, sent: &Fields, is_trial: bool) -> Result<Reply, Problem> {
-        let (body, mut query) = self.read(sent)?;
-        if self.target.method == "PATCH"
-            && matches!(&body, Node::Object(members) if members.contains_key("payload"))
-        {
-            query.push(("payload", "replace".to_owned()));
-        }
-        let mut headers = Vec::new();
-        let revision = sent.get(REVISION).filter(|revision| !revision.is_empty());
-        if let Some(revision) = revision.filter(|_| self.target.is_conditional) {
-            headers.push(("if-match", format!("\"{revision}\"")));
-        }
-        match sent.get(KEY) {
-            _ if is_trial => query.push(("dry_run", "true".to_owned())),
-            Some(key) if self.target.is_keyed => headers.push(("idempotency-key", key.to_owned())),
-            _ => {}
-        }
-        let is_empty = matches!(&body, Node::Object(members) if members.is_empty());
-        let body = match is_empty && self.target.method != "PATCH" {
-            true => Vec::new(),
-            false => serde_json::to_vec(&body).unwrap_or_default(),
-        };
-        let query: Vec<(&str, &str)> = query
-            .iter()
-            .map(|(name, value)| (*name, value.as_str()))
-            .collect();
-        let mut pauses = [50, 200, 1_000].into_iter();
-        loop {
-            let to = (self.target.path.as_str(), query.as_slice());
-            let reply = self
-                .visitor
-                .call(self.target.method, to, &headers, body.clone().into())
-                .await;
-            if reply.status < 300 {
-                return Ok(reply);
-            }
-            let problem = problem(&reply);
-            // A second click: the first one is under way, and its answer is this one's.
-            match pauses
-                .next()
-                .filter(|_| problem.code == "idempotency_in_progress")
-            {
-                Some(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
-                None => return Err(problem),
-            }
-        }
     }
 }
 
@@ -396,15 +322,14 @@ async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, Refused> {
         .items
         .into_iter()
         .find(|item| Some(item.generation) == wanted);
-    let found =
-        found.ok_or_else(|| Refused::new(404, "That definition is not kept any more", ""))?;
+    let found = found.ok_or_else(|| Refused::new(404, "That version is no longer kept", ""))?;
     Json::from_value(&found.schedule).map_err(|error| Refused::unwritable(&error))
 }
 
 /// The page of an action.
 pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     let doing = Doing::new(visitor).await?;
-    let f = Frame::new(visitor, "", doing.action.verb).await.every(0);
+    let f = Frame::new(visitor, "", doing.verb()).await.every(0);
     doing.draw(&f, None, Ok(None))
 }
 
@@ -424,7 +349,7 @@ pub(crate) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
         Err(problem) if problem.status == 401 => return Err(Refused::Problem(Box::new(problem))),
         Err(problem) => Err(problem),
     };
-    let f = Frame::new(visitor, "", doing.action.verb).await.every(0);
+    let f = Frame::new(visitor, "", doing.verb()).await.every(0);
     // What was sent stays in the form.
     doing.draw(&f, Some(&sent), told)
 }

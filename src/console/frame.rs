@@ -9,18 +9,21 @@ use punctual_base::time::Timestamp;
 use punctual_wire::{ExecutionState, Instant, Json, Token};
 
 use crate::actions::{self, Action};
+use crate::navigation::{Tenants, list_address};
+use crate::report::Report;
 use crate::show::{self, Escaped, Mark, Time, encoded};
 use crate::visitor::Visitor;
-
-/// The tenant whose pages the menu leads to, unless the address names one.
-const TENANT: &str = "default";
 
 /// What every page has around it, and how it shows things.
 pub(crate) struct Frame {
     pub(crate) title: String,
     /// The entry of the menu that it belongs to.
     pub(crate) place: &'static str,
+    /// The selected tenant; empty for all tenants.
     pub(crate) tenant: String,
+    pub(crate) tenants: Tenants,
+    /// The filters in the address, as a query that another tenant's list can use.
+    pub(crate) filters: String,
     pub(crate) cluster: String,
     pub(crate) version: &'static str,
     /// Who looks; `None`: nobody was asked.
@@ -48,14 +51,21 @@ impl Frame {
             false => None,
         };
         let done = visitor.param("done").and_then(Action::named);
+        let tenants = match visitor.is_refresh() {
+            true => Tenants::default(),
+            false => Tenants::of(visitor).await,
+        };
+        let bare = Self::bare(visitor, title);
         Self {
             place,
+            tenant: tenants.select(&bare.tenant),
+            tenants,
             who: own.map(|token| token.parent.unwrap_or(token.token)),
             is_whole: true,
             has_no_leader: visitor.has_no_leader(),
             done: done.map(|action| action.done),
             every: 15,
-            ..Self::bare(visitor, title)
+            ..bare
         }
     }
 
@@ -68,8 +78,10 @@ impl Frame {
             place: "",
             tenant: tenant
                 .or(visitor.param("tenant"))
-                .unwrap_or(TENANT)
+                .unwrap_or_default()
                 .to_owned(),
+            tenants: Tenants::default(),
+            filters: visitor.filters(),
             cluster: visitor.cluster().to_owned(),
             version: visitor.version(),
             who: None,
@@ -88,27 +100,17 @@ impl Frame {
         self
     }
 
-    /// The menu: address, word, and whether one is there.
-    pub(crate) fn menu(&self) -> Vec<(String, &'static str, bool)> {
-        let of_tenant = |place: &str| format!("/t/{}/{place}", encoded(&self.tenant));
-        let all = [
-            ("/".to_owned(), "Overview"),
-            (of_tenant("schedules"), "Schedules"),
-            ("/forecast".to_owned(), "Forecast"),
-            (of_tenant("executions"), "Executions"),
-            (of_tenant("dead-letters"), "Dead letters"),
-            ("/operations".to_owned(), "Operations"),
-            ("/plans".to_owned(), "Plans"),
-            ("/drift".to_owned(), "Drift"),
-            ("/queues".to_owned(), "Queues"),
-            ("/tenants".to_owned(), "Tenants"),
-            ("/workers".to_owned(), "Workers"),
-            ("/cluster".to_owned(), "Cluster"),
-            ("/audit".to_owned(), "Audit"),
-        ];
-        all.into_iter()
-            .map(|(address, word)| (address, word, word == self.place))
-            .collect()
+    /// A list across tenants costs a read for each tenant, so it does not refresh itself.
+    pub(crate) fn for_list(self) -> Self {
+        match self.tenant.is_empty() {
+            true => self.every(0),
+            false => self,
+        }
+    }
+
+    /// The address of a list in the selected tenant.
+    pub(crate) fn list(&self, list: &str) -> String {
+        list_address(&self.tenant, list)
     }
 
     /// The page's reads, as lines for a shell.
@@ -175,6 +177,14 @@ impl Frame {
 
     pub(crate) fn json(&self, json: &Json) -> String {
         show::json(json)
+    }
+
+    pub(crate) fn report(&self, json: &Json) -> Report {
+        Report::of(json)
+    }
+
+    pub(crate) fn error(&self, json: &Json) -> Report {
+        Report::of_error(json)
     }
 
     pub(crate) fn url(&self, text: &str) -> String {

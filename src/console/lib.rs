@@ -12,9 +12,11 @@ mod actions;
 mod commands;
 mod form;
 mod frame;
+mod navigation;
 mod pages;
 mod pointers;
 mod recent;
+mod report;
 mod session;
 mod show;
 mod svg;
@@ -41,13 +43,16 @@ const PLACES: &[&str] = &[
     "audit",
     "cluster",
     "console",
+    "dead-letters",
     "do",
     "drift",
+    "executions",
     "find",
     "forecast",
     "operations",
     "plans",
     "queues",
+    "schedules",
     "sign-in",
     "sign-out",
     "t",

@@ -2,6 +2,7 @@
 //!
 //! Each page is a few reads of the API and a template. Lists have fifty rows and a way to the next ones.
 
+mod across;
 mod cluster;
 mod dead_letters;
 mod drift;
@@ -20,6 +21,7 @@ use punctual_wire::{Page, Problem};
 use serde::de::DeserializeOwned;
 
 use crate::frame::Frame;
+use crate::navigation::{Tenants, list_address};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 use crate::{form, session};
@@ -52,15 +54,29 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["workers"] => queues::workers(visitor).await,
         ["cluster"] => cluster::page(visitor).await,
         ["audit"] => cluster::audit(visitor).await,
-        ["t", tenant, "schedules"] => schedules::all(visitor, tenant).await,
+        [list @ ("schedules" | "executions" | "dead-letters")] => {
+            match Tenants::of(visitor).await.select("").as_str() {
+                "" => list_in(visitor, "", list).await,
+                only => Err(Refused::See(list_address(only, list) + &visitor.filters())),
+            }
+        }
+        ["t", tenant, list] if !tenant.is_empty() => list_in(visitor, tenant, list).await,
         ["t", tenant, "schedules", schedule] => schedules::one(visitor, tenant, schedule).await,
         ["t", tenant, "schedules", schedule, "versions"] => {
             schedules::versions(visitor, tenant, schedule).await
         }
-        ["t", tenant, "executions"] => executions::all(visitor, tenant).await,
         ["t", tenant, "executions", execution] => executions::one(visitor, tenant, execution).await,
-        ["t", tenant, "dead-letters"] => dead_letters::groups(visitor, tenant).await,
         ["t", tenant, "dead-letters", group] => dead_letters::group(visitor, tenant, group).await,
+        _ => Err(Refused::no_page()),
+    }
+}
+
+/// A list of one tenant or, if `tenant` is empty, of all tenants.
+async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, Refused> {
+    match list {
+        "schedules" => schedules::all(visitor, tenant).await,
+        "executions" => executions::all(visitor, tenant).await,
+        "dead-letters" => dead_letters::groups(visitor, tenant).await,
         _ => Err(Refused::no_page()),
     }
 }
@@ -97,7 +113,7 @@ pub(crate) async fn refused(visitor: &Visitor, refused: Refused) -> Reply {
         Refused::Problem(problem) => problem,
     };
     let title = match problem.title.is_empty() {
-        true => "Something is wrong".to_owned(),
+        true => "Something went wrong".to_owned(),
         false => problem.title.clone(),
     };
     let f = &Frame::new(visitor, "", title).await.every(0);

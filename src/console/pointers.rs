@@ -61,6 +61,13 @@ impl Field {
         let Some(json) = at(object, self.place).filter(|json| !json.is_null()) else {
             return String::new();
         };
+        if let Kind::Pairs(separator) = self.kind {
+            let pairs: BTreeMap<String, String> = json.parse().unwrap_or_default();
+            let lines = pairs
+                .iter()
+                .map(|(name, value)| format!("{name}{separator}{value}"));
+            return lines.collect::<Vec<_>>().join("\n");
+        }
         match serde_json::from_str::<String>(json.text()) {
             Ok(text) if self.kind != Kind::Json => text,
             _ => show::json(&json),
@@ -72,11 +79,49 @@ impl Field {
         if text.is_empty() {
             return Ok(Json::default());
         }
+        if let Kind::Pairs(separator) = self.kind {
+            return pairs(text, separator);
+        }
         let is_number = self.kind == Kind::Number && text.parse::<f64>().is_ok();
         if is_number || self.kind == Kind::Json {
             return serde_json::from_str(text)
-                .map_err(|error| format!("This is no JSON: {error}."));
+                .map_err(|error| format!("This is not valid JSON: {error}."));
         }
         Json::from_value(&text).map_err(|error| error.to_string())
     }
+}
+
+fn pairs(text: &str, separator: &str) -> Result<Json, String> {
+    let mut pairs = BTreeMap::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let Some((name, value)) = line.split_once(separator.trim()) else {
+            return Err(format!("Write each line as name{separator}value."));
+        };
+        if pairs.insert(name.trim(), value.trim()).is_some() {
+            return Err(format!("{} is given twice.", name.trim()));
+        }
+    }
+    Json::from_value(&pairs).map_err(|error| error.to_string())
+}
+
+/// The merge patch that turns `old` into `new`. Objects merge, so fields that `new` lacks are removed explicitly.
+pub(crate) fn replacement(old: &Json, new: &Json) -> Result<Json, String> {
+    let Ok(fields) = new.parse::<BTreeMap<String, Json>>() else {
+        return Ok(new.clone());
+    };
+    let mut patch: BTreeMap<String, Json> = old.parse().unwrap_or_default();
+    let old = patch.clone();
+    patch
+        .values_mut()
+        .for_each(|value| *value = Json::default());
+    for (name, value) in fields {
+        if value.is_null() {
+            return Err(format!(
+                "This form cannot set {name} to null. Use `punctual schedule put`."
+            ));
+        }
+        let before = old.get(&name).cloned().unwrap_or_default();
+        patch.insert(name, replacement(&before, &value)?);
+    }
+    Json::from_value(&patch).map_err(|error| error.to_string())
 }

@@ -92,7 +92,9 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
         Ok(credential) => credential,
         Err(_) => {
             let problem = Problem {
-                detail: format!("A token begins with {PREFIX} and has 64 digits behind it."),
+                detail: format!(
+                    "This is not a token. A token is {PREFIX} followed by 64 hexadecimal digits."
+                ),
                 ..Problem::default()
             };
             return draw(visitor, Some(&problem), false);

@@ -133,7 +133,10 @@ impl Mark {
             ExecutionState::DeadLettered => ("bad filled", '✕'),
             ExecutionState::Expired => ("bad", '⧖'),
         };
-        Self::new(class, mark, state.as_str())
+        match state {
+            ExecutionState::Leased => Self::new(class, mark, "running"),
+            _ => Self::new(class, mark, state.as_str()),
+        }
     }
 
     /// Of anything, by its word: of a schedule, a gate, a check, an attempt.
@@ -148,7 +151,7 @@ impl Mark {
             "awaiting_approval" | "awaiting_window" => ("late", '○'),
             "drifted" => ("late", '≠'),
             "unknown" => ("bad", '?'),
-            "leads" | "running" | "applying" | "pending" => ("run", '▶'),
+            "leader" | "running" | "applying" | "pending" => ("run", '▶'),
             "late" | "behind" | "released" | "stale" => ("late", '↻'),
             _ => ("bad", '✕'),
         };

@@ -31,7 +31,7 @@ impl fmt::Display for Bars {
         let ([pale, strong], class, top) = (self.names, self.class, (self.unit)(most));
         write!(
             f,
-            "<figure><svg role=\"img\" aria-label=\"{pale} by minute: {top} at most\" viewBox=\"0 0 {} {HEIGHT}\" \
+            "<figure><svg role=\"img\" aria-label=\"{pale} per minute, up to {top}\" viewBox=\"0 0 {} {HEIGHT}\" \
              preserveAspectRatio=\"none\">",
             SLOTS * WIDTH
         )?;

@@ -42,20 +42,21 @@ impl Refused {
     pub(crate) fn no_page() -> Self {
         Self::new(
             404,
-            "There is no such page",
-            "Its address may be cut off, or from another version.",
+            "Page not found",
+            "The address may be incomplete, or from another version of Punctual.",
         )
     }
 
     /// A form that no page of this node can have sent.
     pub(crate) fn other_page() -> Self {
-        let detail = "Only a page of this node may change something here. Open the console and try again from there.";
-        Self::new(403, "This did not come from the console", detail)
+        let detail =
+            "Forms are accepted only from this node's console. Open the console and try again.";
+        Self::new(403, "This request did not come from the console", detail)
     }
 
     /// The template does not write.
     pub(crate) fn unwritable(error: &dyn fmt::Display) -> Self {
-        Self::new(500, "The page could not be drawn", error.to_string())
+        Self::new(500, "The page could not be rendered", error.to_string())
     }
 }
 
@@ -112,6 +113,23 @@ impl Visitor {
         match kept.is_empty() {
             true => self.path().to_owned(),
             false => format!("{}?{}", self.path(), kept.join("&")),
+        }
+    }
+
+    /// The query without the parameters that select a page or a tenant. It is empty, or starts with `?`.
+    pub(crate) fn filters(&self) -> String {
+        const OTHERS: [&str; 4] = ["done", "back", "cursor", "tenant"];
+        let pairs = self
+            .query
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        let kept = pairs.filter(|(name, value)| !OTHERS.contains(name) && !value.is_empty());
+        let kept: Vec<_> = kept
+            .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)))
+            .collect();
+        match kept.is_empty() {
+            true => String::new(),
+            false => format!("?{}", kept.join("&")),
         }
     }
 
@@ -342,7 +360,7 @@ pub(crate) fn problem(reply: &Reply) -> Problem {
     let read = serde_json::from_slice(&reply.body);
     read.unwrap_or_else(|_| Problem {
         status: reply.status,
-        title: "The call was refused".to_owned(),
+        title: "The request was rejected".to_owned(),
         ..Problem::default()
     })
 }

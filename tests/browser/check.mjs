@@ -6,6 +6,7 @@ import { createServer } from 'node:http';
 import { readFileSync } from 'node:fs';
 import { chromium } from 'playwright-core';
 import { plansAndDrift } from './plans.mjs';
+import { tenants } from './tenants.mjs';
 
 const [base, pictures] = process.argv.slice(2);
 const axe = readFileSync(new URL('node_modules/axe-core/axe.min.js', import.meta.url), 'utf8');
@@ -104,14 +105,14 @@ for (const how of ['by mouse', 'without scripts', 'by keyboard']) {
     await click('link', 'Review');
     await click('link', 'Replay');
     await click('button', 'Replay');
-    await says(page, 'This is the new one');
+    await says(page, 'This is the new execution');
   });
   await isDoneIn(4, 'replay all that failed alike', '/', how, async (page, click) => {
     await click('link', 'Review');
     await click('link', 'Replay all');
-    await click('button', 'See what it would do');
-    await says(page, 'This is what it would do');
-    await click('button', 'Begin');
+    await click('button', 'Preview');
+    await says(page, 'starting with');
+    await click('button', 'Replay dead letters');
     // They fail again, so it stops after its canaries.
     const operation = new URL(page.url()).pathname;
     for (let tries = 0; (await api('/v1' + operation)).state === 'running'; tries++) {
@@ -129,25 +130,25 @@ for (const how of ['by mouse', 'without scripts', 'by keyboard']) {
   });
   await isDoneIn(3, 'pause a schedule, and say why', '/t/default/schedules/crm.pull', how, async (page, click) => {
     await click('link', 'Pause');
-    await page.getByLabel('Why').fill('the CRM moves');
+    await page.getByLabel('Reason').fill('the CRM moves');
     await click('button', 'Pause');
     await says(page, 'the CRM moves');
     await page.getByRole('link', { name: 'Resume' }).click();
     await press(page, 'Resume');
   });
-  await isDoneIn(2, 'find a schedule by how it begins', '/', how, async page => {
-    await page.getByRole('searchbox').fill('billing');
+  await isDoneIn(2, 'find a schedule by part of its name', '/', how, async page => {
+    await page.getByRole('searchbox').fill('close');
     await page.keyboard.press('Enter');
-    await page.waitForURL(/prefix=billing/);
+    await page.waitForURL(/contains=close/);
     await says(page, 'billing.close');
   });
   await isDoneIn(4, 'bring an earlier definition back', '/t/default/schedules/billing.close', how, async (page, click) => {
-    await click('link', 'earlier ones');
-    await click('link', 'Bring back', -1);
-    await click('button', 'See what it would do');
+    await click('link', 'earlier versions');
+    await click('link', 'Restore', -1);
+    await click('button', 'Preview');
     await says(page, 'does not exist');
     await click('button', 'Save');
-    await says(page, 'It is as it was then');
+    await says(page, 'The earlier version was restored');
   });
 }
 
@@ -180,20 +181,20 @@ console.log('a form from another port is refused');
 
 async function edit(page, label, text) {
   await page.getByLabel(label, { exact: true }).fill(text);
-  await press(page, 'See what it would do');
+  await press(page, 'Preview');
 }
 await Promise.all([one.goto(base + pages.edit), two.goto(base + pages.edit)]);
 await edit(one, 'Description', 'Closes the books of the day.');
 await press(one, 'Save');
 await edit(two, 'Description', 'Something else');
-await says(two, 'now: Closes the books of the day.');
+await says(two, 'Current value: Closes the books of the day.');
 await two.goto(node(3) + pages.schedule);
 assert.match(await two.locator('main').innerText(), /Closes the books of the day/);
 console.log("of two editors the second sees the first one's change, and node 3 shows at once what node 1 was told");
 
 for (const url of ['https://hooks.example.com/billing', '']) {
   await one.goto(base + pages.edit);
-  await edit(one, 'When it fails, tell', url);
+  await edit(one, 'Notification URL', url);
   await press(one, 'Save');
   const { notify } = await api('/v1/tenants/default/schedules/billing.close');
   assert.deepEqual([notify?.on, notify?.http?.url], url ? [['failed'], url] : [undefined, undefined]);
@@ -220,6 +221,7 @@ console.log('a viewer gets no buttons and no payloads, also not from a page that
 await Promise.all([context.close(), viewer.context().close()]);
 
 Object.assign(pages, await plansAndDrift({ base, headers, api, punctual, visitor, says, press }));
+Object.assign(pages, await tenants({ punctual, visitor, says, press, pictures }));
 
 await looksRight('light', { viewport: { width: 1280, height: 800 } });
 await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' });
@@ -233,9 +235,9 @@ const [left, other] = [1, 2, 3].filter(number => number !== leader);
 const watching = await visitor();
 await watching.goto(node(left));
 for (const number of [other, leader]) nodes('stop', String(number), '--signal', 'KILL');
-await says(watching, 'has no leader just now');
+await says(watching, 'The cluster has no leader');
 nodes('start', String(other));
-await watching.getByText('has no leader just now').waitFor({ state: 'detached' });
-await says(watching, `Node ${leader} does not answer`);
+await watching.getByText('The cluster has no leader').waitFor({ state: 'detached' });
+await says(watching, `Node ${leader} is not responding`);
 console.log('without a leader pages answer, say so, and recover');
 await browser.close();

@@ -33,7 +33,7 @@ export async function plansAndDrift({ base, headers, api, punctual, visitor, say
   const buttons = page => page.locator('.actions a').allInnerTexts();
   async function act(page, name, confirmation = name) {
     await Promise.all([page.waitForEvent('load'), page.getByRole('link', { name, exact: true }).click()]);
-    await page.getByLabel('Why').fill('agreed with finance');
+    await page.getByLabel('Reason').fill('agreed with finance');
     await press(page, confirmation);
   }
 
@@ -59,7 +59,7 @@ export async function plansAndDrift({ base, headers, api, punctual, visitor, say
   await ada.goto(base + '/drift');
   assert.match(await ada.locator('tbody tr').first().innerText(), /taxes/);
   await ada.getByRole('link', { name: 'refunds' }).click();
-  await says(ada, 'does not see payloads');
+  await says(ada, 'cannot read payloads');
   await act(ada, 'Repair', 'Confirm');
   await workUntil('refunds', 'in_sync');
   assert.equal(jobs.refunds.spec.cron, '10 2 * * *');

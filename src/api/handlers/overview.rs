@@ -12,6 +12,7 @@ use crate::call::Call;
 use crate::handlers::executions::group_name;
 use crate::handlers::{cluster, operations};
 use crate::problem::Error;
+use crate::reads::show_execution;
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::fault::Fault;
@@ -19,6 +20,7 @@ use punctual_base::time::duration::rough;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
 use punctual_leader::hour::Activity;
+use punctual_model::history::DeadGroup;
 use punctual_model::policy::PauseInfo;
 use punctual_model::schedule::{PAUSED_BY_ITSELF, ScheduleState};
 use punctual_state::reader::lists::Listing;
@@ -33,6 +35,8 @@ const NEWS: Millis = Millis::days(1);
 /// Work that has waited so long is late, if nothing of its queue runs; and if something does.
 const UNSERVED: Millis = Millis::secs(10);
 const CROWDED: Millis = Millis::minutes(5);
+/// An error message is cut to this length.
+const MESSAGE_BYTES: usize = 200;
 /// A node that lacks so many entries is behind.
 const BEHIND: u64 = 10_000;
 
@@ -158,12 +162,12 @@ impl Look<'_> {
         if let Some(pause) = pause {
             add("paused", format!("Everything is {}", paused(&pause)));
         } else if let Some(late) = late.filter(|late| *late >= UNSERVED) {
-            add("late", format!("Schedules fire {} late", rough(late)));
+            add("late", format!("Schedules are firing {} late", rough(late)));
         }
         if !self.api.leader.clock().accepted {
             add(
                 "clock",
-                "Nobody confirms the leader's clock, so time goes on without it".to_owned(),
+                "No other node confirms the leader's wall clock, so the cluster is not following it".to_owned(),
             );
         }
         let status = self.api.consensus.status();
@@ -178,12 +182,12 @@ impl Look<'_> {
             if member.clock_ahead_ms.is_none() {
                 add(
                     "away",
-                    format!("Node {} does not answer the leader", member.node),
+                    format!("Node {} is not responding to the leader", member.node),
                 );
             } else if lacks >= BEHIND {
                 add(
                     "behind",
-                    format!("Node {} lacks {lacks} entries of the log", member.node),
+                    format!("Node {} is {lacks} log entries behind", member.node),
                 );
             }
         }
@@ -196,37 +200,71 @@ impl Look<'_> {
         let reached = tenants
             .iter()
             .filter(|(name, _)| self.rights.reaches_tenant(name.as_str()));
-        let mut all = Vec::new();
+        let mut recent = Vec::new();
         for (tenant, no) in reached.take(LOOKED_INTO) {
             let (groups, _) = listing.dead_groups(*no)?;
             let resident = self.api.replica.resident();
-            for (group, row) in groups {
-                if self.now.since(row.last_at) > NEWS
-                    || !self.rights.reaches_work_in(&resident, row.queue)
-                {
-                    continue;
-                }
-                let mut detail = format!(
-                    "{} dead letter{}",
-                    row.count,
-                    if row.count == 1 { "" } else { "s" }
-                );
-                detail.extend(
-                    resident
-                        .queue_name(row.queue)
-                        .map(|queue| format!(" in {queue}")),
-                );
-                let error = [&row.error_type, &row.message].into_iter();
-                let error = error.filter(|text| self.rights.sees_payloads() && !text.is_empty());
-                detail.extend(error.map(|text| format!(": {text}")));
-                all.push(Concern {
-                    tenant: Some(tenant.to_string()),
-                    count: row.count,
-                    ..concern(About::DeadLetters, &group_name(group), "failed", detail)
-                });
-            }
+            let groups = groups.into_iter().filter(|(_, row)| {
+                self.now.since(row.last_at) <= NEWS
+                    && self.rights.reaches_work_in(&resident, row.queue)
+            });
+            recent.extend(groups.map(|(group, row)| (tenant, *no, group, row)));
+        }
+        recent.sort_by_key(|(.., row)| Reverse(row.count));
+        let mut all = Vec::new();
+        for (place, (tenant, no, group, row)) in recent.into_iter().enumerate() {
+            // The rest are only counted, so their executions are not read.
+            let latest = match row.last.as_ref().filter(|_| place < SHOWN) {
+                Some(id) => self.api.replica.read().execution(no, id)?,
+                None => None,
+            };
+            let latest = latest.map(|found| {
+                show_execution(
+                    (&self.api.replica.resident(), self.now),
+                    tenant,
+                    &found,
+                    None,
+                )
+            });
+            let detail = self.failure(&row, latest.as_ref());
+            all.push(Concern {
+                tenant: Some(tenant.to_string()),
+                count: row.count,
+                ..concern(About::DeadLetters, &group_name(group), "failed", detail)
+            });
         }
         Ok(all)
+    }
+
+    /// Names the job that failed last in a group, with its own message. The group's message has placeholders for numbers.
+    fn failure(&self, group: &DeadGroup, latest: Option<&wire::Execution>) -> String {
+        let schedule = latest.and_then(|it| it.schedule_id.clone());
+        let job = schedule.or_else(|| group.kind.as_ref().map(ToString::to_string));
+        let mut text = format!("{} failed", job.as_deref().unwrap_or("A job"));
+        if self.rights.sees_payloads() {
+            let error = latest.and_then(|it| it.attempts.last()?.error.parse().ok());
+            let message = error.and_then(|error: wire::WorkerError| error.message);
+            let message = message.as_deref().unwrap_or(&group.message);
+            let line = message.trim_start().lines().next().unwrap_or_default();
+            let shown = line.get(..line.floor_char_boundary(MESSAGE_BYTES));
+            let parts = [&group.error_type, shown.unwrap_or_default()].into_iter();
+            text.extend(
+                parts
+                    .filter(|part| !part.is_empty())
+                    .map(|part| format!(": {part}")),
+            );
+            if line.len() > MESSAGE_BYTES {
+                text.push('…');
+            }
+        }
+        let count = match group.count {
+            1 => "1 dead letter".to_owned(),
+            count => format!("latest of {count} dead letters"),
+        };
+        match self.api.replica.resident().queue_name(group.queue) {
+            Some(queue) => format!("{text} ({count} in {queue})"),
+            None => format!("{text} ({count})"),
+        }
     }
 
     /// Of those that were in trouble lately, the ones that still are.
@@ -294,13 +332,13 @@ impl Look<'_> {
             let (condition, why) = match pause {
                 Some(pause) => ("paused", paused(&pause)),
                 None if depth.leased == 0 && wait >= UNSERVED => {
-                    ("late", "nothing runs".to_owned())
+                    ("late", "none is running".to_owned())
                 }
                 None if wait >= CROWDED => ("late", format!("{} running", depth.leased)),
                 None => continue,
             };
             let detail = format!(
-                "{} ready in {name}, the oldest for {}; {why}",
+                "{} ready in queue {name}, waiting up to {}; {why}",
                 depth.ready,
                 rough(wait)
             );

@@ -226,6 +226,11 @@ fn reads() -> Vec<Route> {
                 "Only those whose rule names this calendar.",
             )
             .param("prefix", "string", "Only those whose names begin so.")
+            .param(
+                "contains",
+                "string",
+                "Only schedules whose name contains this text, ignoring case.",
+            )
             .param("queue", "string", "Only those of this queue.")
             .param("kind", "string", "Only those of this kind.")
             .param("label", "string", "`name=value`, or `name` for any value.")

@@ -23,7 +23,7 @@ async fn run(nodes: &Nodes, late_ms: u64, how: &str) {
     nodes.cluster.pass(late_ms).await;
     let mut item = reference(&nodes.claim(0, "w", 1, 1_000).await[0]);
     if how == "fail" {
-        item["error"] = json!({"type": "Smtp", "message": "refused"});
+        item["error"] = json!({"type": "Smtp", "message": "550 'ann' refused\nsecond line"});
     }
     nodes.say("w", how, &[item]).await;
 }
@@ -47,9 +47,9 @@ async fn concerns_come_worst_first_and_go_when_they_are_dealt_with() {
     nodes.submit("waits").await;
     nodes.cluster.pass(12_100).await;
     let all = [
-        "2 dead letters in q: Smtp: refused",
+        "s failed: Smtp: 550 'ann' refused (latest of 2 dead letters in q)",
         "s paused itself after 2 failures in a row",
-        "1 ready in q, the oldest for 12 s; nothing runs",
+        "1 ready in queue q, waiting up to 12 s; none is running",
     ];
     assert_eq!(concerns(&nodes).await, all);
     nodes

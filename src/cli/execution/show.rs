@@ -62,17 +62,13 @@ fn show_attempt(a: &Attempt, output: &Output) {
     show_output(&error.details, output);
 }
 
-/// The output of a process that `punctual worker` kept, for people.
+/// The stack trace and the process output that a worker reported, as lines.
 fn show_output(json: &punctual_wire::Json, output: &Output) {
     let Ok(value) = json.parse::<serde_json::Value>() else {
         return;
     };
-    if let Some(text) = value
-        .get("output")
-        .and_then(|o| o.as_str())
-        .filter(|t| !t.is_empty())
-    {
-        output.block(text);
+    for field in ["stack", "output"] {
+        output.block(value[field].as_str().unwrap_or_default());
     }
 }
 

@@ -13,14 +13,24 @@ pub(super) const ACTIONS: &[Action] = &[
         is_grave: true,
         ..action("rejectPlan", "Reject", "Rejected.", &[REASON])
     },
-    action("applyPlan", "Apply", "This is how far it got.", &[REASON]),
-    action("steerResource", "Confirm", "It is recorded.", &[REASON]),
+    action(
+        "applyPlan",
+        "Apply",
+        "The plan was submitted. Its progress is shown below.",
+        &[REASON],
+    ),
+    action(
+        "steerResource",
+        "Confirm",
+        "The request was recorded.",
+        &[REASON],
+    ),
     Action {
         then: Then::Plan,
         ..action(
             "acceptDrift",
             "Accept",
-            "This plan accepts it. Make the same change in the manifest, or the next apply undoes it.",
+            "This plan accepts the drift. Make the same change in the manifest, or the next apply will undo it.",
             &[REASON],
         )
     },

@@ -28,13 +28,17 @@ fn verdict(cluster: &Cluster) -> String {
     let there = cluster.members.iter().filter(is_there).count();
     let spare = there.saturating_sub(voters / 2 + 1);
     match (voters, there, spare) {
-        (0 | 1, ..) => "One node alone: while it is away, nothing fires.".to_owned(),
+        (0 | 1, ..) => "This cluster has one node. Nothing runs while it is down.".to_owned(),
         (_, _, 0) if there < voters => {
-            format!("{there} of {voters} voters are there. The next one to fail stops the cluster.")
+            format!("{there} of {voters} voters are up. One more failure will stop the cluster.")
         }
-        (_, _, 0) => "It cannot lose a node.".to_owned(),
-        (_, _, 1) => format!("It can lose one node: {there} of {voters} voters are there."),
-        (..) => format!("It can lose {spare} nodes: {there} of {voters} voters are there."),
+        (_, _, 0) => "The cluster cannot tolerate a node failure.".to_owned(),
+        (_, _, 1) => {
+            format!("The cluster can tolerate one node failure: {there} of {voters} voters are up.")
+        }
+        (..) => format!(
+            "The cluster can tolerate {spare} node failures: {there} of {voters} voters are up."
+        ),
     }
 }
 

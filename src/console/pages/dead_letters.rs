@@ -4,7 +4,7 @@ use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::{DeadLetterGroup, DeadLetterGroups, Execution};
 
-use super::{List, drawn, list, of_tenant};
+use super::{List, across, drawn, list, of_tenant};
 use crate::frame::{Button, Frame};
 use crate::visitor::{Refused, Visitor};
 
@@ -12,15 +12,34 @@ use crate::visitor::{Refused, Visitor};
 #[template(path = "dead_letters.html")]
 struct Groups<'a> {
     f: &'a Frame,
-    found: DeadLetterGroups,
+    /// Each group with its tenant, largest first.
+    groups: Vec<(String, DeadLetterGroup)>,
+    is_complete: bool,
+    next: Option<String>,
 }
 
+/// Groups on the page. The API lists as many for one tenant.
+const GROUPS_MAX: usize = 1_000;
+
 pub(super) async fn groups(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
-    let found = visitor
-        .get(&of_tenant(tenant, "dead-letters/groups"), &[])
-        .await?;
-    let f = &Frame::new(visitor, "Dead letters", "Dead letters").await;
-    drawn(&Groups { f, found })
+    let (tenants, next) = across::tenants(visitor, tenant).await?;
+    let (mut groups, mut is_complete) = (Vec::new(), true);
+    for name in tenants {
+        let path = of_tenant(&name, "dead-letters/groups");
+        let found: DeadLetterGroups = visitor.get(&path, &[]).await?;
+        groups.extend(found.items.into_iter().map(|group| (name.clone(), group)));
+        is_complete &= found.complete && groups.len() <= GROUPS_MAX;
+        groups.sort_by_key(|(_, group)| std::cmp::Reverse(group.count));
+        groups.truncate(GROUPS_MAX);
+    }
+    drawn(&Groups {
+        f: &Frame::new(visitor, "Dead letters", "Dead letters")
+            .await
+            .for_list(),
+        groups,
+        is_complete,
+        next,
+    })
 }
 
 #[derive(Template)]
@@ -53,7 +72,7 @@ pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result
         (it, button)
     };
     drawn(&Group {
-        f: &Frame::new(visitor, "Dead letters", "Dead letters that failed alike").await,
+        f: &Frame::new(visitor, "Dead letters", "Dead letters with the same error").await,
         actions: [("replay", "Replay all"), ("discard", "Discard all")].map(|(action, verb)| {
             let mut on_all = vec![
                 ("/action", action),

@@ -2,91 +2,138 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
+use punctual_base::time::{Timestamp, duration};
 use punctual_wire::{Execution, ExecutionState, Explanation};
 
-use super::{List, drawn, list, of_tenant};
+use super::across::{self, Part};
+use super::{List, drawn, of_tenant};
 use crate::frame::{Button, Frame};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
-/// Filters that the page and the API share.
-pub(super) const FILTERS: [&str; 8] = [
-    "state",
-    "schedule",
-    "queue",
-    "kind",
-    "label",
-    "due_from",
-    "due_to",
-    "operation",
+const TIME: &str = "24h or 2027-03-01 09:00";
+/// Text filters: the API's parameter, the label and an example. Those without an example appear only when they are set.
+const FILTERS: [(&str, &str, &str); 10] = [
+    ("label", "Label", "customer=42"),
+    ("schedule", "Schedule", "any"),
+    ("kind", "Kind", "any"),
+    ("queue", "Queue", "any"),
+    ("due_from", "Due since", TIME),
+    ("due_to", "Due before", TIME),
+    ("finished_from", "Finished since", ""),
+    ("finished_to", "Finished before", ""),
+    ("prefix", "Id starts with", ""),
+    ("operation", "Created by operation", ""),
+];
+pub(super) const OPEN: &str = "waiting,ready,leased,backing_off";
+/// Values of the state filter, with their labels.
+const STATES: [(&str, &str); 10] = [
+    (OPEN, "not finished"),
+    ("waiting", "waiting"),
+    ("ready", "ready"),
+    ("leased", "running"),
+    ("backing_off", "backing off"),
+    ("succeeded", "succeeded"),
+    ("dead_lettered,expired", "failed or expired"),
+    ("dead_lettered", "failed (dead letter)"),
+    ("expired", "expired"),
+    ("cancelled", "cancelled"),
 ];
 
 #[derive(Template)]
 #[template(path = "executions.html")]
 struct All<'a> {
     f: &'a Frame,
-    list: List<Execution>,
+    list: List<Part<Execution>>,
+    invalid: Option<String>,
     state: &'a str,
-    states: &'static [&'static str],
-    /// The other filters with their values.
-    filters: Vec<(&'static str, &'a str)>,
-    create: Button,
-    cancel: Button,
+    states: Vec<(&'a str, &'a str)>,
+    /// The visible text filters: parameter, label, example and value.
+    filters: Vec<(&'static str, &'static str, &'static str, &'a str)>,
+    /// The label that is searched for, which schedules can have too.
+    label: &'a str,
+    actions: [Button; 2],
 }
 
 pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
-    let found = list(visitor, &of_tenant(tenant, "executions"), &FILTERS, &[]).await?;
     let param = |name| visitor.param(name).unwrap_or_default();
+    let names = FILTERS.iter().map(|(name, ..)| *name).chain(["state"]);
+    let values = names.filter_map(|name| Some((name, visitor.param(name)?.trim())));
+    let values: Vec<_> = values
+        .map(
+            |(name, text)| match name.ends_with("_from") || name.ends_with("_to") {
+                true => (name, timestamp(text, visitor.now())),
+                false => (name, text.to_owned()),
+            },
+        )
+        .collect();
+    let query: Vec<_> = values
+        .iter()
+        .map(|(name, text)| (*name, text.as_str()))
+        .collect();
+    let (list, invalid) = across::list(visitor, (tenant, "executions"), &query).await?;
+    let (state, mut states) = (param("state"), Vec::from(STATES));
+    if !state.is_empty() && states.iter().all(|(value, _)| *value != state) {
+        states.push((state, state));
+    }
+    let filters = FILTERS
+        .iter()
+        .map(|(name, label, example)| (*name, *label, *example, param(name)));
     drawn(&All {
-        f: &Frame::new(visitor, "Executions", "Executions").await,
-        list: found,
-        state: param("state"),
-        states: &[
-            "ready",
-            "leased",
-            "waiting",
-            "backing_off",
-            "succeeded",
-            "dead_lettered",
-            "cancelled",
-            "expired",
-        ],
-        filters: FILTERS
-            .iter()
-            .skip(1)
-            .take(3)
-            .map(|name| (*name, param(name)))
+        f: &Frame::new(visitor, "Executions", "Executions")
+            .await
+            .for_list(),
+        list,
+        invalid,
+        state,
+        states,
+        filters: filters
+            .filter(|(.., example, value)| !example.is_empty() || !value.is_empty())
             .collect(),
-        create: visitor.button("submitExecution", &[("tenant", tenant)]),
-        cancel: cancel_all(visitor, tenant),
+        label: param("label"),
+        actions: match tenant {
+            "" => [Button::none(), Button::none()],
+            _ => [
+                visitor.button("submitExecution", &[("tenant", tenant)]),
+                cancel_all(visitor, tenant, &query).unwrap_or(Button::none()),
+            ],
+        },
     })
 }
 
-/// Cancels what the list shows, on all of its pages.
-fn cancel_all(visitor: &Visitor, tenant: &str) -> Button {
-    let places = [
-        "/filter/schedule",
-        "/filter/queue",
-        "/filter/kind",
-        "/filter/label",
-    ];
-    let names = ["schedule", "queue", "kind", "label"];
-    let asked = places
-        .iter()
-        .zip(names)
-        .filter_map(|(place, name)| Some((*place, visitor.param(name)?)));
-    let filter: Vec<(&str, &str)> = asked.collect();
-    if filter.is_empty() {
-        return Button::none();
+/// Reads a time as people type it: how long ago, or a date with an optional time in UTC. The API judges anything else.
+fn timestamp(text: &str, now: Timestamp) -> String {
+    if let Ok(ago) = duration::parse(text) {
+        return now.minus(ago).to_rfc3339();
     }
-    let on_all = [
-        &[("/action", "cancel"), ("/tenant", tenant)],
-        filter.as_slice(),
-    ]
-    .concat();
-    visitor
-        .button("createOperation", &on_all)
-        .named("Cancel all that match")
+    let text = text.replacen(' ', "T", 1);
+    let completed = ["T00:00:00Z", ":00Z", "Z"].map(|rest| format!("{text}{rest}"));
+    let read = completed
+        .iter()
+        .find_map(|text| Timestamp::parse_rfc3339(text));
+    read.map_or(text, Timestamp::to_rfc3339)
+}
+
+/// Cancels what the list shows, on all of its pages. Not offered if an operation cannot apply every filter of the list.
+fn cancel_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Option<Button> {
+    let is_open = |state| OPEN.split(',').any(|open| open == state);
+    let mut places = Vec::new();
+    for (name, value) in query {
+        match *name {
+            "finished_from" | "finished_to" | "prefix" => return None,
+            "state" if !value.split(',').all(is_open) => return None,
+            _ => places.push(format!("/filter/{name}")),
+        }
+    }
+    let mut named = vec![("/action", "cancel"), ("/tenant", tenant)];
+    named.extend(
+        places
+            .iter()
+            .zip(query)
+            .map(|(place, (_, value))| (place.as_str(), *value)),
+    );
+    let button = visitor.button("createOperation", &named);
+    (!query.is_empty()).then(|| button.named("Cancel all that match"))
 }
 
 #[derive(Template)]

@@ -1,31 +1,40 @@
-//! From a name to its page.
+//! The search box: from a label, an execution id or a part of a schedule's name to a page.
 
 use punctual_api::reply::Reply;
-use punctual_wire::{Execution, Schedule};
+use punctual_wire::Json;
 
 use super::of_tenant;
-use crate::frame::Frame;
+use crate::navigation::Tenants;
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
-/// An execution or schedule of that name, else the schedules whose names begin so.
+/// Goes to an exact match if there is one, and otherwise searches all of the visitor's tenants.
 pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     let wanted = visitor.param("q").unwrap_or_default().trim();
-    let f = Frame::bare(visitor, "");
-    let (tenant, name) = (encoded(&f.tenant), encoded(wanted));
-    if !wanted.is_empty() {
-        let path = of_tenant(&f.tenant, &format!("schedules/{name}"));
-        if visitor.try_get::<Schedule>(&path, &[]).await.is_some() {
-            return Err(Refused::See(format!("/t/{tenant}/schedules/{name}")));
+    let name = encoded(wanted);
+    if wanted.contains('=') {
+        return Err(Refused::See(format!("/executions?label={name}")));
+    }
+    let tenants = Tenants::of(visitor).await;
+    let selected = tenants.select(visitor.param("tenant").unwrap_or_default());
+    let here = ["schedules", "executions"].map(|list| (&selected, list));
+    let others = tenants.names.iter().filter(|tenant| **tenant != selected);
+    let places: Vec<_> = here
+        .into_iter()
+        .chain(others.map(|tenant| (tenant, "executions")))
+        .collect();
+    for (tenant, list) in places {
+        if tenant.is_empty() || name.is_empty() {
+            continue;
         }
-        let path = of_tenant(&f.tenant, &format!("executions/{name}"));
+        let item = format!("{list}/{name}");
         if visitor
-            .try_get::<Execution>(&path, &[("view", "basic")])
+            .try_get::<Json>(&of_tenant(tenant, &item), &[])
             .await
             .is_some()
         {
-            return Err(Refused::See(format!("/t/{tenant}/executions/{name}")));
+            return Err(Refused::See(format!("/t/{}/{item}", encoded(tenant))));
         }
     }
-    Err(Refused::See(format!("/t/{tenant}/schedules?prefix={name}")))
+    Err(Refused::See(format!("/schedules?contains={name}")))
 }

@@ -4,7 +4,7 @@ use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::width;
 use punctual_wire::{
-    Activity, Cluster, Concern, ConcernObject, Overview, Upcoming, UpcomingOccurrences,
+    Activity, Cluster, Concern, ConcernObject, Instant, Overview, Upcoming, UpcomingOccurrences,
 };
 
 use super::drawn;
@@ -47,11 +47,25 @@ impl Page<'_> {
             .as_ref()
             .map(|it| it.more + width::to_u64(it.concerns.len()))
         {
-            None => "The cluster needs you".to_owned(),
-            Some(0) => "Nothing needs you".to_owned(),
-            Some(1) => "One thing needs you".to_owned(),
-            Some(count) => format!("{} things need you", grouped(count)),
+            None => "The cluster needs attention".to_owned(),
+            Some(0) => "Nothing needs attention".to_owned(),
+            Some(1) => "1 problem needs attention".to_owned(),
+            Some(count) => format!("{} problems need attention", grouped(count)),
         }
+    }
+
+    /// The list behind a count of executions. Counts cover all tenants, so the list does too.
+    fn executions(&self, states: &str, since: &Option<Instant>) -> String {
+        let since = since.map(|at| format!("&finished_from={}", encoded(&at.to_string())));
+        format!(
+            "/executions?state={}{}",
+            encoded(states),
+            since.unwrap_or_default()
+        )
+    }
+
+    fn open_executions(&self) -> String {
+        self.executions(super::executions::OPEN, &None)
     }
 
     fn is_new(&self) -> bool {
@@ -67,20 +81,20 @@ impl Page<'_> {
             encoded(&concern.id),
         );
         match concern.object {
-            ConcernObject::Cluster => ("/cluster".to_owned(), "Look"),
+            ConcernObject::Cluster => ("/cluster".to_owned(), "Open"),
             ConcernObject::DeadLetters => (format!("/t/{tenant}/dead-letters/{id}"), "Review"),
             ConcernObject::Schedule => (format!("/t/{tenant}/schedules/{id}"), "Open"),
-            ConcernObject::Queue => (format!("/queues/{id}"), "Why"),
+            ConcernObject::Queue => (format!("/queues/{id}"), "Explain"),
             ConcernObject::Operation => (format!("/operations/{id}"), "Open"),
-            ConcernObject::Resources => (format!("/drift?sync={id}"), "Look"),
-            ConcernObject::Provider => (format!("/drift?provider={id}"), "Look"),
-            ConcernObject::Plans => ("/plans".to_owned(), "Look"),
+            ConcernObject::Resources => (format!("/drift?sync={id}"), "Open"),
+            ConcernObject::Provider => (format!("/drift?provider={id}"), "Open"),
+            ConcernObject::Plans => ("/plans".to_owned(), "Open"),
         }
     }
 
     fn load(&self, minutes: &[Activity]) -> Bars {
         Bars {
-            names: ["ended", "failed"],
+            names: ["finished", "failed"],
             class: "bad",
             unit: grouped,
             minutes: minutes

@@ -8,7 +8,8 @@ use punctual_wire::{
     Preview, PreviewResult, Schedule, ScheduleDay, ScheduleDays, ScheduleState, ScheduleStatus,
 };
 
-use super::{List, drawn, list, of_tenant};
+use super::across::{self, Part};
+use super::{List, drawn, of_tenant};
 use crate::frame::{Button, Frame};
 use crate::show::{Mark, encoded, measured};
 use crate::visitor::{Refused, Visitor, read};
@@ -59,47 +60,83 @@ fn mark(status: &ScheduleStatus) -> Mark {
 #[template(path = "schedules.html")]
 struct All<'a> {
     f: &'a Frame,
-    list: List<Row>,
-    prefix: &'a str,
+    list: List<Part<Row>>,
+    invalid: Option<String>,
+    /// The visible text filters: parameter, label and value.
+    filters: Vec<(&'static str, &'static str, &'a str)>,
+    contains: &'a str,
     state: &'a str,
     last: &'a str,
-    queue: &'a str,
-    create: Button,
-    on_all: Vec<Button>,
+    actions: Vec<Button>,
 }
 
+const FILTERS: [&str; 6] = [
+    "contains",
+    "prefix",
+    "label",
+    "state",
+    "queue",
+    "last_outcome",
+];
+
 pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
-    let filters = ["prefix", "state", "queue", "last_outcome"];
-    let found: List<Schedule> =
-        list(visitor, &of_tenant(tenant, "schedules"), &filters, &[]).await?;
-    let f = &Frame::new(visitor, "Schedules", "Schedules").await;
+    let asked = FILTERS.map(|name| Some((name, visitor.param(name)?.trim())));
+    let query: Vec<_> = asked.into_iter().flatten().collect();
+    let (found, invalid) = across::list(visitor, (tenant, "schedules"), &query).await?;
     let param = |name| visitor.param(name).unwrap_or_default();
+    let filters = [
+        ("contains", "Name contains"),
+        ("prefix", "Name starts with"),
+        ("label", "Label"),
+        ("queue", "Queue"),
+    ];
+    let filters = filters
+        .map(|(name, label)| (name, label, param(name)))
+        .into_iter();
+    let mut actions = Vec::new();
+    if !tenant.is_empty() {
+        actions.push(visitor.button("createSchedule", &[("tenant", tenant)]));
+        actions.extend(on_all(visitor, tenant, &query));
+    }
     drawn(&All {
-        f,
-        list: found.map(Row::of),
-        prefix: param("prefix"),
+        f: &Frame::new(visitor, "Schedules", "Schedules")
+            .await
+            .for_list(),
+        list: found.map(|part: Part<Schedule>| Part {
+            tenant: part.tenant,
+            items: part.items.into_iter().map(Row::of).collect(),
+            more: part.more,
+        }),
+        invalid,
+        filters: filters
+            .filter(|(name, _, value)| *name != "prefix" || !value.is_empty())
+            .collect(),
+        contains: param("contains"),
         state: param("state"),
         last: param("last_outcome"),
-        queue: param("queue"),
-        on_all: on_all(visitor, tenant),
-        create: visitor.button("createSchedule", &[("tenant", tenant)]),
+        actions,
     })
 }
 
 /// Pausing and resuming all that the list shows. Not offered beside a filter that operations do not have: more would be meant.
-fn on_all(visitor: &Visitor, tenant: &str) -> Vec<Button> {
-    let is_narrower = ["prefix", "state", "last_outcome"]
-        .iter()
-        .any(|name| visitor.param(name).is_some());
-    let Some(queue) = visitor.param("queue").filter(|_| !is_narrower) else {
+fn on_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Vec<Button> {
+    let filter = query.iter().map(|(name, value)| match *name {
+        "queue" => Some(("/filter/queue", *value)),
+        "label" => Some(("/filter/label", *value)),
+        _ => None,
+    });
+    let Some(filter) = filter
+        .collect::<Option<Vec<_>>>()
+        .filter(|all| !all.is_empty())
+    else {
         return Vec::new();
     };
     let button = |(action, verb)| {
         let named = [
-            ("/action", action),
-            ("/tenant", tenant),
-            ("/filter/queue", queue),
-        ];
+            &[("/action", action), ("/tenant", tenant)],
+            filter.as_slice(),
+        ]
+        .concat();
         visitor.button("createOperation", &named).named(verb)
     };
     [
@@ -121,7 +158,7 @@ fn day_shown(day: &ScheduleDay) -> (Mark, String) {
         worst_lateness_ms,
     } = day;
     let word = match (failed, succeeded, cancelled) {
-        (0, 0, 0) => return (Mark::named("skipped"), format!("{date}: nothing ended")),
+        (0, 0, 0) => return (Mark::named("skipped"), format!("{date}: nothing finished")),
         (1.., ..) => "dead_lettered",
         (0, 0, _) => "cancelled",
         _ if *worst_lateness_ms >= LATE_MS => "late",
@@ -234,11 +271,11 @@ async fn coming(
     let note = |at| {
         let found = seen.occurrences.iter().find(|o| o.nominal_at == at);
         match found.map(|o| o.reason.as_str()) {
-            Some("gap_end") => "its time does not exist that day: the clock skips it",
+            Some("gap_end") => "this time does not exist that day because of a clock change",
             Some("rolled") => "moved here from an excluded day",
             Some("shifted") => "moved by a clock change",
-            Some("first_pass") => "its time comes twice that day: this is the first",
-            Some("second_pass") => "its time comes twice that day: this is the second",
+            Some("first_pass") => "this time occurs twice that day; this is the first",
+            Some("second_pass") => "this time occurs twice that day; this is the second",
             _ => "",
         }
     };
@@ -274,7 +311,7 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         shown("overlap", Json::from_value(&schedule.overlap)),
         shown("retry", Json::from_value(&schedule.retry)),
         shown(
-            "notices",
+            "notifications",
             Json::from_value(&schedule.notify.as_ref().map(|notify| &notify.on)),
         ),
         shown("timeouts", Json::from_value(&schedule.timeouts)),
@@ -379,7 +416,7 @@ pub(super) async fn versions(
         }
     };
     drawn(&Versions {
-        f: &Frame::new(visitor, "Schedules", format!("Definitions of {name}"))
+        f: &Frame::new(visitor, "Schedules", format!("Versions of {name}"))
             .await
             .every(0),
         name,

@@ -56,6 +56,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let queue = query.filter("queue").map(str::to_owned);
         let kind = query.filter("kind").map(str::to_owned);
         let calendar = query.filter("calendar");
+        let part = query.filter("contains").map(str::to_lowercase);
         let numbers = api.replica.resident().queue_numbers.clone();
         let queue = queue.map(|name| numbers.get(name.as_str()).copied());
         let keep = |row: &Schedule, status: &ScheduleStatus| {
@@ -69,6 +70,9 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                         .last()
                         .is_some_and(|r| wanted.contains(&r.state))
                 })
+                && part
+                    .as_ref()
+                    .is_none_or(|part| row.id.as_str().contains(part))
                 && queue.is_none_or(|no| no == Some(row.queue))
                 && reached.as_ref().is_none_or(|q| q.contains(&row.queue))
                 && calendar.is_none_or(|name| row.spec.rule.calendars.iter().any(|c| c == name))

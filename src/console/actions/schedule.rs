@@ -1,0 +1,132 @@
+//! The fields of the schedule form, in groups.
+
+use super::{Field, Kind, PAYLOAD, PRIORITY, QUEUE, REASON, field};
+
+/// An existing schedule cannot be renamed.
+pub(super) const SCHEDULE: &[Field] = NEW_SCHEDULE.split_at(1).1;
+
+const fn text(place: &'static str, label: &'static str, hint: &'static str) -> Field {
+    field(place, label, hint, Kind::Text)
+}
+
+pub(super) const NEW_SCHEDULE: &[Field] = &[
+    text(
+        "/schedule_id",
+        "Name",
+        "For example billing.close. Generated if empty.",
+    ),
+    text("/description", "Description", ""),
+    field(
+        "/labels",
+        "Labels",
+        "One name=value per line.",
+        Kind::Pairs("="),
+    ),
+    text(
+        "/rule/cron",
+        "Cron expression",
+        "For example 30 9 * * MON-FRI.",
+    )
+    .starts("When to run: fill in one rule"),
+    text("/rule/every", "Interval", "For example 15m."),
+    text(
+        "/rule/at",
+        "Once, at",
+        "A timestamp, or a local time such as 2027-03-01T09:00:00.",
+    ),
+    text(
+        "/rule/after_end",
+        "Delay after the previous run",
+        "For example 10m.",
+    ),
+    field(
+        "/rule/rrule",
+        "Recurrence rule (RFC 5545)",
+        "For example FREQ=MONTHLY;BYDAY=-1FR.",
+        Kind::Lines,
+    ),
+    text(
+        "/rule/time_zone",
+        "Time zone",
+        "For example Europe/Berlin. UTC if empty.",
+    ),
+    QUEUE.starts("Job for a worker"),
+    text(
+        "/kind",
+        "Kind",
+        "Selects the worker's handler. The schedule's name if empty.",
+    ),
+    PAYLOAD,
+    text(
+        "/http/url",
+        "URL",
+        "A node sends the request, so no worker, kind or payload is needed.",
+    )
+    .starts("Or an HTTP job"),
+    text(
+        "/http/method",
+        "Method",
+        "If empty: POST with a body, GET without.",
+    ),
+    text("/http/timeout", "Response timeout", "30s if empty."),
+    field(
+        "/http/headers",
+        "Headers",
+        "One name: value per line. ${NAME} inserts a secret.",
+        Kind::Pairs(": "),
+    ),
+    field(
+        "/http/body",
+        "Body",
+        "JSON. A string in double quotes is sent as plain text.",
+        Kind::Json,
+    ),
+    text(
+        "/http/sign",
+        "Signing secret",
+        "Name of the secret for Standard Webhooks signatures.",
+    ),
+    field(
+        "/retry/max_attempts",
+        "Maximum attempts",
+        "Including the first one.",
+        Kind::Number,
+    )
+    .starts("Failures"),
+    text(
+        "/timeouts/attempt",
+        "Attempt timeout",
+        "For example 5m. No limit if empty.",
+    ),
+    text(
+        "/notify/http/url",
+        "Notification URL",
+        "Receives a POST when a run fails, for example a Slack incoming webhook.",
+    ),
+    field(
+        "/pause_after_failures",
+        "Pause after failures",
+        "Number of failed runs in a row. Never if empty.",
+        Kind::Number,
+    ),
+    field(
+        "/misfire/policy",
+        "Missed runs",
+        "Which runs to start after an outage.",
+        Kind::Choice(&["skip", "fire_latest", "fire_all"]),
+    )
+    .starts("Policies"),
+    field(
+        "/overlap/policy",
+        "Overlapping runs",
+        "What to do if the previous run has not finished.",
+        Kind::Choice(&["allow", "skip", "buffer_one", "buffer", "cancel_running"]),
+    ),
+    PRIORITY,
+    text(
+        "/concurrency_key",
+        "Concurrency key",
+        "Executions with the same key share its limits.",
+    ),
+    REASON.starts("Audit log"),
+];

@@ -1,0 +1,190 @@
+//! Turns a submitted form into an API request, and collects the errors of all fields.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use punctual_api::reply::Reply;
+use punctual_wire::{FieldError, Json, Problem};
+
+use super::{BEFORE, Doing, Fields, KEY, REVISION, plain};
+use crate::actions::{Field, Then};
+use crate::pointers::{Node, at, replacement};
+use crate::visitor::problem;
+
+/// The API validates in stages and stops after the first stage that fails. This many dry runs look for further errors.
+const DRY_RUNS: usize = 5;
+
+#[derive(Default)]
+struct Request {
+    body: BTreeMap<String, Node>,
+    query: Vec<(&'static str, String)>,
+    /// Fields that could not be read. They are not in the body.
+    errors: Vec<FieldError>,
+}
+
+impl Doing<'_> {
+    pub(super) async fn send(&self, sent: &Fields, is_trial: bool) -> Result<Reply, Problem> {
+        let request = self.request(sent, &[]);
+        let mut problem = match request.errors.is_empty() {
+            true => match self.call(request, sent, is_trial).await {
+                Ok(reply) => return Ok(reply),
+                Err(problem) => problem,
+            },
+            false => Problem {
+                errors: request.errors,
+                ..Problem::default()
+            },
+        };
+        if self.action.then == Then::Schedule {
+            self.find_more_errors(sent, &mut problem.errors).await;
+        }
+        Err(problem)
+    }
+
+    /// Repeats the request as a dry run without the invalid fields, until no other field is rejected.
+    async fn find_more_errors(&self, sent: &Fields, errors: &mut Vec<FieldError>) {
+        for _ in 0..DRY_RUNS {
+            let is_wrong = |field: &&Field| errors.iter().any(|error| field.has(&error.pointer));
+            let (wrong, others): (Vec<_>, Vec<_>) = self.action.fields.iter().partition(is_wrong);
+            if wrong.is_empty() {
+                return;
+            }
+            let Err(problem) = self.call(self.request(sent, &wrong), sent, true).await else {
+                return;
+            };
+            let known = errors.len();
+            let is_new = |error: &FieldError| others.iter().any(|field| field.has(&error.pointer));
+            errors.extend(problem.errors.into_iter().filter(is_new));
+            if errors.len() == known {
+                return;
+            }
+        }
+    }
+
+    /// The request for the form's changed fields, leaving out those in `without`.
+    fn request(&self, sent: &Fields, without: &[&Field]) -> Request {
+        let (mut body, mut request) = (self.preset_body(), Request::default());
+        let mut removed = Vec::new();
+        for field in self.action.fields {
+            let text = plain(sent.get(field.place).unwrap_or_default());
+            let before = match self.target.method {
+                "PUT" => Some(field.text_of(&self.begin)),
+                _ => sent.get(&format!("{BEFORE}{}", field.place)).map(plain),
+            };
+            if without.iter().any(|other| other.place == field.place) {
+                // Without some rule, a new schedule's time zone would not be checked.
+                let is_rule = field.place.starts_with("/rule/") && field.place != "/rule/time_zone";
+                if is_rule && self.target.method == "POST" {
+                    body.set(
+                        "/rule/cron",
+                        Json::from_value(&"@daily").unwrap_or_default(),
+                    );
+                }
+                continue;
+            }
+            if before.map_or(text.is_empty(), |before| before == text) {
+                continue;
+            }
+            match self.value(field, &text) {
+                _ if !field.place.starts_with('/') => request.query.push((field.place, text)),
+                // Clearing the URL removes the whole HTTP job or notification.
+                Ok(value) if value.is_null() && field.place.ends_with("/url") => {
+                    removed.extend(field.place.split('/').nth(1));
+                }
+                Ok(value) => body.set(field.place, value),
+                Err(detail) => request.errors.push(FieldError {
+                    pointer: field.place.to_owned(),
+                    code: "invalid".to_owned(),
+                    detail,
+                }),
+            }
+        }
+        for name in removed {
+            body.set(&format!("/{name}"), Json::default());
+        }
+        if let Node::Object(members) = body {
+            request.body = members;
+        }
+        request
+    }
+
+    /// The body before the form's fields are applied: the object that a PUT replaces, and the values in the address.
+    fn preset_body(&self) -> Node {
+        let mut members = match self.target.method {
+            "PUT" => Node::opened(&self.begin),
+            _ => BTreeMap::new(),
+        };
+        // The condition is in a header, and says what the visitor saw.
+        members.remove("revision");
+        let mut body = Node::Object(members);
+        for (place, text) in self.given() {
+            let value = match place {
+                "/filter/state" => Json::from_value(&text.split(',').collect::<Vec<_>>()),
+                _ => Json::from_value(&text),
+            };
+            body.set(place, value.unwrap_or_default());
+        }
+        body
+    }
+
+    fn value(&self, field: &Field, text: &str) -> Result<Json, String> {
+        let value = field.value_of(text)?;
+        // A payload is replaced as a whole by a query parameter.
+        match self.target.method == "PATCH" && field.place != "/payload" {
+            true => replacement(&at(&self.present, field.place).unwrap_or_default(), &value),
+            false => Ok(value),
+        }
+    }
+
+    async fn call(
+        &self,
+        request: Request,
+        sent: &Fields,
+        is_trial: bool,
+    ) -> Result<Reply, Problem> {
+        let Request {
+            body, mut query, ..
+        } = request;
+        if self.target.method == "PATCH" && body.contains_key("payload") {
+            query.push(("payload", "replace".to_owned()));
+        }
+        let mut headers = Vec::new();
+        let revision = sent.get(REVISION).filter(|revision| !revision.is_empty());
+        if let Some(revision) = revision.filter(|_| self.target.is_conditional) {
+            headers.push(("if-match", format!("\"{revision}\"")));
+        }
+        match sent.get(KEY) {
+            _ if is_trial => query.push(("dry_run", "true".to_owned())),
+            Some(key) if self.target.is_keyed => headers.push(("idempotency-key", key.to_owned())),
+            _ => {}
+        }
+        let body = match body.is_empty() && self.target.method != "PATCH" {
+            true => Vec::new(),
+            false => serde_json::to_vec(&body).unwrap_or_default(),
+        };
+        let query: Vec<(&str, &str)> = query
+            .iter()
+            .map(|(name, value)| (*name, value.as_str()))
+            .collect();
+        let mut pauses = [50, 200, 1_000].into_iter();
+        loop {
+            let to = (self.target.path.as_str(), query.as_slice());
+            let reply = self
+                .visitor
+                .call(self.target.method, to, &headers, body.clone().into())
+                .await;
+            if reply.status < 300 {
+                return Ok(reply);
+            }
+            let problem = problem(&reply);
+            // A second click: the first one is under way, and its answer is this one's.
+            match pauses
+                .next()
+                .filter(|_| problem.code == "idempotency_in_progress")
+            {
+                Some(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
+                None => return Err(problem),
+            }
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The menu and the tenant switch.
+//!
+//! The selected tenant is part of the address: `/t/billing/schedules`, or `?tenant=billing` on pages that belong to no tenant.
+//! Without one, a token that reaches a single tenant sees that tenant, and any other token sees all of its tenants.
+
+use bytes::Bytes;
+use punctual_wire::{Page, Tenant};
+
+use crate::frame::Frame;
+use crate::show::encoded;
+use crate::visitor::{Visitor, read};
+
+/// The lists that exist for each tenant and for all tenants.
+const LISTS: [&str; 3] = ["schedules", "executions", "dead-letters"];
+/// Groups of pages, each page with its path and title.
+const MENU: &[(&str, &[(&str, &str)])] = &[
+    (
+        "Jobs",
+        &[
+            ("", "Overview"),
+            ("schedules", "Schedules"),
+            ("executions", "Executions"),
+            ("dead-letters", "Dead letters"),
+            ("operations", "Operations"),
+        ],
+    ),
+    (
+        "Capacity",
+        &[
+            ("queues", "Queues"),
+            ("workers", "Workers"),
+            ("forecast", "Forecast"),
+        ],
+    ),
+    ("Manifests", &[("plans", "Plans"), ("drift", "Drift")]),
+    (
+        "Admin",
+        &[
+            ("tenants", "Tenants"),
+            ("cluster", "Cluster"),
+            ("audit", "Audit"),
+            ("docs", "API"),
+        ],
+    ),
+];
+/// Tenants in the switch, and on one page of a list across tenants.
+pub(crate) const TENANTS: &str = "50";
+
+pub(crate) struct Link {
+    pub(crate) address: String,
+    pub(crate) title: String,
+    pub(crate) is_current: bool,
+}
+
+/// The first tenants that the visitor reaches.
+#[derive(Default)]
+pub(crate) struct Tenants {
+    pub(crate) names: Vec<String>,
+    pub(crate) has_more: bool,
+}
+
+impl Tenants {
+    /// From this node's own state, so that the menu also works without a leader.
+    pub(crate) async fn of(visitor: &Visitor) -> Self {
+        if !visitor.may("listTenants") {
+            return Self::default();
+        }
+        let query = [("page_size", TENANTS), ("consistency", "stale")];
+        let reply = visitor.call("GET", ("/v1/tenants", &query), &[], Bytes::new());
+        let page: Page<Tenant> = read(&reply.await).unwrap_or_default();
+        Self {
+            has_more: page.next_cursor.is_some(),
+            names: page.items.into_iter().filter_map(|it| it.tenant).collect(),
+        }
+    }
+
+    /// The tenant to show if the address names `named`. Empty means all tenants.
+    pub(crate) fn select(&self, named: &str) -> String {
+        match self.names.as_slice() {
+            [only] => only.clone(),
+            _ => named.to_owned(),
+        }
+    }
+}
+
+/// The address of one of the [`LISTS`], for one tenant or, if `tenant` is empty, for all.
+pub(crate) fn list_address(tenant: &str, list: &str) -> String {
+    match tenant {
+        "" => format!("/{list}"),
+        _ => format!("/t/{}/{list}", encoded(tenant)),
+    }
+}
+
+impl Frame {
+    pub(crate) fn menu(&self) -> Vec<(&'static str, Vec<Link>)> {
+        let link = |(path, title): &(&str, &str)| Link {
+            address: self.address_in(&self.tenant, path),
+            title: (*title).to_owned(),
+            is_current: *title == self.place,
+        };
+        let group =
+            |(heading, pages): &(&'static str, &[_])| (*heading, pages.iter().map(link).collect());
+        MENU.iter().map(group).collect()
+    }
+
+    /// The current list in each tenant, with its filters. From other pages, the links lead to the tenant's schedules.
+    pub(crate) fn tenant_links(&self) -> Vec<Link> {
+        let mut pages = MENU.iter().flat_map(|(_, pages)| *pages);
+        let here = pages.find(|(path, title)| *title == self.place && LISTS.contains(path));
+        let (list, filters) = here.map_or(("schedules", ""), |(path, _)| (path, &self.filters));
+        let link = |tenant: &str| Link {
+            address: list_address(tenant, list) + filters,
+            title: if tenant.is_empty() {
+                "All tenants"
+            } else {
+                tenant
+            }
+            .to_owned(),
+            is_current: tenant == self.tenant,
+        };
+        let names = self.tenants.names.iter().map(String::as_str);
+        [""].into_iter().chain(names).map(link).collect()
+    }
+
+    fn address_in(&self, tenant: &str, path: &str) -> String {
+        if LISTS.contains(&path) {
+            list_address(tenant, path)
+        } else if tenant.is_empty() || self.tenants.names.len() < 2 || path == "docs" {
+            format!("/{path}")
+        } else {
+            format!("/{path}?tenant={}", encoded(tenant))
+        }
+    }
+}

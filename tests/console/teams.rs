@@ -1,0 +1,226 @@
+//! The console with several tenants: tenant-bound tokens, searching across tenants, filters and the schedule form.
+
+use serde_json::{Value, json};
+
+use super::{Browser, Process, started};
+
+/// A node with the tenants `default` and `billing`, and an admin who is signed in.
+struct Teams {
+    _node: Process,
+    _data: tempfile::TempDir,
+    admin: Browser,
+    token: String,
+}
+
+impl Teams {
+    fn start() -> Self {
+        let data = tempfile::tempdir().expect("a directory");
+        let token = format!("punctual_{}", "7".repeat(64));
+        let (file, config) = (data.path().join("token"), data.path().join("node.toml"));
+        std::fs::write(&file, &token).expect("a file");
+        std::fs::write(&config, format!("admin_token_file = {file:?}\n")).expect("a file");
+        let (node, mut admin) = started(&data, &["--config", config.to_str().expect("a path")]);
+        admin.sign_in(&token);
+        let teams = Self {
+            _node: node,
+            _data: data,
+            admin,
+            token,
+        };
+        teams.api("PUT", "tenants/billing", &json!({}));
+        for (tenant, name) in [("default", "db-backup"), ("billing", "backup-ledger")] {
+            let schedule = json!({"rule": {"cron": "@yearly"}});
+            teams.api(
+                "PUT",
+                &format!("tenants/{tenant}/schedules/{name}"),
+                &schedule,
+            );
+        }
+        teams
+    }
+
+    fn api(&self, method: &str, path: &str, body: &Value) -> Value {
+        let headers = format!("authorization: Bearer {}\r\n", self.token);
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        let page =
+            Browser::at(&self.admin.listen).ask(method, &format!("/v1/{path}"), &headers, &body);
+        let page = page.expect("a response");
+        assert!(page.status < 300, "{path}: {}", page.body);
+        serde_json::from_str(&page.body).expect("JSON")
+    }
+
+    fn submit(&self, tenant: &str, id: &str, customer: &str) {
+        let job = json!({"execution_id": id, "kind": "charge", "queue": "pay", "labels": {"customer": customer}, "retry": {"max_attempts": 1}});
+        self.api("POST", &format!("tenants/{tenant}/executions"), &job);
+    }
+}
+
+impl Browser {
+    /// Follows redirects, and checks that the page has everything in `present` and nothing in `absent`.
+    #[track_caller]
+    fn shows(&self, path: &str, present: &[&str], absent: &[&str]) {
+        let page = self.get(path);
+        if let Some(next) = page.header("location") {
+            return self.shows(next, present, absent);
+        }
+        assert_eq!(page.status, 200, "{path}: {}", page.body);
+        for text in present {
+            assert!(
+                page.body.contains(text),
+                "{path} lacks {text}: {}",
+                page.body
+            );
+        }
+        for text in absent {
+            assert!(
+                !page.body.contains(text),
+                "{path} has {text}: {}",
+                page.body
+            );
+        }
+    }
+}
+
+#[test]
+fn a_tenant_bound_token_opens_in_its_tenant_and_an_admin_sees_all() {
+    let teams = Teams::start();
+    let spec = json!({"token": "team", "roles": ["operator"], "tenants": ["billing"]});
+    let mut team = Browser::at(&teams.admin.listen);
+    team.sign_in(
+        teams.api("POST", "tokens", &spec)["secret"]
+            .as_str()
+            .expect("a secret"),
+    );
+    let own = [
+        "\"/t/billing/schedules\"",
+        "\"/t/billing/executions\"",
+        "\"/t/billing/dead-letters\"",
+    ];
+    for path in ["/", "/queues", "/schedules", "/executions", "/dead-letters"] {
+        team.shows(path, &own, &["/t/default/", "All tenants"]);
+    }
+    team.shows("/find?q=backup", &["backup-ledger"], &["db-backup"]);
+
+    let admin = &teams.admin;
+    admin.shows("/", &["<a href=\"/schedules\">2</a>"], &[]);
+    admin.shows(
+        "/schedules",
+        &["db-backup", "backup-ledger", "in all tenants"],
+        &[],
+    );
+    admin.shows(
+        "/find?q=BACKUP&tenant=default",
+        &["db-backup", "backup-ledger"],
+        &[],
+    );
+    admin.shows(
+        "/find?q=ledger&tenant=default",
+        &["backup-ledger"],
+        &["db-backup"],
+    );
+    let switch = ["/t/default/schedules?state=active", "in tenant billing"];
+    admin.shows("/t/billing/schedules?state=active", &switch, &["db-backup"]);
+    admin.shows("/queues?tenant=billing", &own, &[]);
+}
+
+#[test]
+fn executions_are_found_by_label_and_time_and_failures_are_readable() {
+    let teams = Teams::start();
+    let admin = &teams.admin;
+    teams.submit("billing", "run-a", "42");
+    let claim = teams.api(
+        "POST",
+        "queues/pay/leases:claim",
+        &json!({"worker_id": "w", "wait_ms": 30_000}),
+    );
+    let lease = &claim["leases"][0];
+    let error =
+        json!({"type": "Declined", "message": "card 4242", "details": {"stack": "at <a>\nat b"}});
+    let item = json!({"execution_id": "run-a", "attempt": 1, "fencing_token": lease["fencing_token"], "error": error});
+    teams.api(
+        "POST",
+        "queues/pay/leases:fail",
+        &json!({"worker_id": "w", "leases": [item]}),
+    );
+    teams.submit("default", "run-b", "42");
+    teams.submit("default", "run-c", "7");
+
+    admin.shows("/", &["charge failed: Declined: card 4242"], &[]);
+    admin.shows("/dead-letters", &["/t/billing/dead-letters/"], &[]);
+    admin.shows("/find?q=run-a&tenant=default", &["at &lt;a&gt;\nat b"], &[]);
+    let found = ["run-a", "run-b", "name=\"label\" value=\"customer=42\""];
+    admin.shows("/find?q=customer%3D42", &found, &["run-c"]);
+    admin.shows("/executions?state=failed", &["run-a"], &["run-b"]);
+    admin.shows("/executions?due_from=24h", &["run-a", "value=\"24h\""], &[]);
+    admin.shows(
+        "/executions?due_to=2001-02-03+04:05",
+        &["No matches"],
+        &["run-a"],
+    );
+    admin.shows(
+        "/executions?due_to=soon",
+        &["role=\"alert\"", "value=\"soon\""],
+        &[],
+    );
+
+    // Cancelling applies exactly the filters of the list.
+    admin.shows(
+        "/t/default/executions?state=ready&label=customer%3D7",
+        &["/filter/state=ready"],
+        &[],
+    );
+    admin.shows(
+        "/t/default/executions?state=succeeded&queue=pay",
+        &[],
+        &["Cancel all"],
+    );
+    let form = "/do/createOperation?/action=cancel&/tenant=default&/filter/state=waiting,ready&/filter/label=customer%3D7";
+    let preview = admin.post(form, &[("try", "1")]).body;
+    assert!(
+        preview.contains("<h1>Cancel executions")
+            && preview.contains("cancel: 1, starting with run-c"),
+        "{preview}"
+    );
+}
+
+#[test]
+fn the_schedule_form_marks_every_invalid_field_and_replaces_labels_and_headers() {
+    let teams = Teams::start();
+    let (admin, form) = (&teams.admin, "/do/createSchedule?tenant=billing");
+    let wrong = [
+        ("/schedule_id", "Not a name"),
+        ("/labels", "no separator"),
+        ("/rule/cron", "61 * * * *"),
+        ("/rule/time_zone", "Europe/Nowhere"),
+        ("/payload", "{"),
+        ("/priority", "12"),
+        ("/timeouts/attempt", "soon"),
+    ];
+    let page = admin.post(form, &wrong).body;
+    assert_eq!(
+        page.matches("class=\"wrong\"").count(),
+        wrong.len(),
+        "{page}"
+    );
+
+    let fields = [
+        ("/schedule_id", "ping"),
+        ("/labels", "team=a\r\ncustomer = 42"),
+        ("/rule/cron", "@yearly"),
+        ("/http/url", "https://example.com/"),
+        ("/http/method", "PUT"),
+        ("/http/headers", "x-a: 1\r\nx-b: http://b"),
+    ];
+    assert_eq!(admin.post(form, &fields).status, 303);
+    let edit = [("/labels", "customer=43"), ("/http/headers", "x-b: 2")];
+    let saved = admin.post("/do/patchSchedule?tenant=billing&schedule=ping", &edit);
+    assert_eq!(saved.status, 303, "{}", saved.body);
+    let schedule = teams.api("GET", "tenants/billing/schedules/ping", &Value::Null);
+    assert_eq!(schedule["labels"], json!({"customer": "43"}));
+    assert_eq!(schedule["http"]["headers"], json!({"x-b": "2"}));
+    assert_eq!(schedule["http"]["method"], "PUT");
+}
