@@ -101,8 +101,8 @@ pub(in crate::cli) enum Health {
     Pause {
         #[command(flatten)]
         steering: Steering,
-        /// When to resume [default: in 24 hours].
-        #[arg(long, value_name = "TIME")]
+        /// Resume after a duration (2h), at a time of day (18:00) or at a timestamp [default: 24h].
+        #[arg(long, value_name = "TIME", value_parser = crate::cli::args::future)]
         until: Option<Instant>,
     },
     /// Resume sending changes to a resource's provider.
