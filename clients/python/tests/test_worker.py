@@ -165,7 +165,8 @@ class Server:
         items = body.get("reports") or body.get("leases") or []
         with self.lock:
             self.reports.update({item["execution_id"]: item for item in items if "action" in item})
-            self.progress.update({item["execution_id"]: item["progress"] for item in items if "progress" in item})
+            for item in items:
+                self.progress[item["execution_id"]] = item.get("progress") or self.progress.get(item["execution_id"])
             granted, self.left = self.left[: body.get("max", 0)], self.left[body.get("max", 0) :]
         times = {"lease_ms": self.lease_ms, "expires_in_ms": self.lease_ms, "cause": "a_later_value"}
         leases = [{**testing.make_job(n, execution_id=str(n), **times).lease, "a_later_field": 1} for n in granted]
