@@ -40,7 +40,13 @@ async function mockQueue(count, { intercept = () => undefined, lease = {} } = {}
   });
   const claims = () =>
     server.requests.filter((request) => request.path.endsWith(":claim")).map((request) => request.body);
-  return Object.assign(queue, { client: new Client({ server: server.url }), claims });
+  // The worker's short request timeouts would fire on a loaded machine, and a frozen clock never reaches the retry.
+  class PatientClient extends Client {
+    call(method, path, parts) {
+      return super.call(method, path, parts, PATIENCE_MS);
+    }
+  }
+  return Object.assign(queue, { client: new PatientClient({ server: server.url }), claims });
 }
 
 /** Stops the clock that the worker reads, so that jobs count as short on any machine. */

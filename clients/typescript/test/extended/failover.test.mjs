@@ -97,8 +97,7 @@ test("no submission is lost or doubled, and every job runs, while the leader is 
     return found;
   };
   await until("every job has run", () => new Set(runs.map((run) => run.n)).size === next);
-  for (const state of ["ready", "leased", "backing_off"])
-    await until(`no job is ${state}`, async () => (await list({ state })).length === 0);
+  await until("every job has succeeded", async () => (await list({ state: "succeeded" })).length >= next);
   app.drain();
   await running;
 
