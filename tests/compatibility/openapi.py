@@ -14,7 +14,9 @@ def without_prose(value, are_names=False):
         return [without_prose(item) for item in value]
     if not isinstance(value, dict):
         return value
-    return {k: without_prose(v, k == "properties" and not are_names) for k, v in value.items() if are_names or k not in PROSE}
+    return {
+        k: without_prose(v, k == "properties" and not are_names) for k, v in value.items() if are_names or k not in PROSE
+    }
 
 
 def breaks(old, new):
@@ -54,7 +56,9 @@ class Comparison:
     def content(self, at, old, new, is_request):
         for media, described in old.get("content", {}).items():
             now = new.get("content", {}).get(media)
-            yield from self.schema(at, described.get("schema", {}), now if now is None else now.get("schema", {}), is_request)
+            yield from self.schema(
+                at, described.get("schema", {}), now if now is None else now.get("schema", {}), is_request
+            )
 
     def schema(self, at, old, new, is_request):
         if new is None:

@@ -54,7 +54,13 @@ def populate(node):
     node.request("PUT", "/v1/queues/mail", {"max_leased": 9, "allowed_tenants": ["acme"]})
     node.request("PUT", f"{TENANT}/keys/printer", {"max_leased": 2})
     for name, rule in RULES.items():
-        schedule = {"rule": rule, "queue": "ticks", "overlap": {"policy": "allow"}, "payload": {"name": name}, "labels": {"team": "a"}}
+        schedule = {
+            "rule": rule,
+            "queue": "ticks",
+            "overlap": {"policy": "allow"},
+            "payload": {"name": name},
+            "labels": {"team": "a"},
+        }
         node.request("PUT", f"{TENANT}/schedules/{name}", schedule)
     node.request("POST", f"{TENANT}/schedules/paused:pause", {"reason": "not today"})
     node.advance("1m")
@@ -123,7 +129,9 @@ def main():
     if not args.data_only:
         write_json(args.folder / "openapi.json", openapi.without_prose(document))
         (metrics,) = args.checkout.glob("docs/**/metrics.md")
-        found = names.of_all_commands(args.binary) | names.of_configuration(args.binary) | names.of_metrics(metrics.read_text())
+        found = (
+            names.of_all_commands(args.binary) | names.of_configuration(args.binary) | names.of_metrics(metrics.read_text())
+        )
         (args.folder / "names.txt").write_text("".join(f"{name}\n" for name in sorted(found)))
 
 

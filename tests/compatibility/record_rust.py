@@ -12,7 +12,8 @@ import re
 import sys
 from pathlib import Path
 
-ROOTS = {"punctual_wire": "punctual::wire", "punctual_client": "punctual::client"}
+ROOTS = {"punctual_wire": "wire", "punctual_client": "client"}
+NAMEABLE = (*ROOTS.values(), "std", "serde", "serde_json", "bytes", "futures", "chrono_tz", "punctual_base")
 # Rustdoc names the module that defines an item, which may be private.
 PUBLIC = [
     (r"^(core|alloc)::", "std::"),
@@ -21,9 +22,13 @@ PUBLIC = [
     (r"^std::collections::\w+::\w+::", "std::collections::"),
     (r"^std::(ops|future|iter|net|str|io)::(\w+::)+", r"std::\1::"),
     (r"^(bytes|serde_json)::(bytes|error|map)::", r"\1::"),
+    (r"^chrono_tz::.*::", "chrono_tz::"),
     (r"^futures_core::", "futures::"),
+    (r"^std::\w+::(Option|Result|String|Vec|Clone|Copy|Default|Eq|Ord|PartialEq|Send|Sync|Sized|Into)$", r"\1"),
 ]
-TRAITS = re.compile(r"^(std|serde)::.*::(Clone|Copy|Debug|Default|Display|Eq|Error|FromStr|Hash|Ord|PartialEq|Send|Sync|Serialize)$")
+TRAITS = re.compile(
+    r"^(std|serde)::.*::(Clone|Copy|Debug|Default|Display|Eq|Error|FromStr|Hash|Ord|PartialEq|Send|Sync|Serialize)$"
+)
 
 
 class Unnameable(Exception):
@@ -73,7 +78,7 @@ class Writer:
         name = self.library.public.get(defined, "::".join(defined))
         for pattern, public in PUBLIC:
             name = re.sub(pattern, public, name)
-        if name.split("::")[0] not in ("punctual", "std", "serde", "serde_json", "bytes", "futures", "tokio"):
+        if "::" in name and name.split("::")[0] not in NAMEABLE:
             raise Unnameable(name)
         args = path["args"] or {}
         if call := args.get("parenthesized"):
@@ -123,7 +128,9 @@ class Writer:
                 elif not kind["is_synthetic"]:
                     params.append(f"{p['name']}: {self.bounds(kind['bounds'])}")
             for w in generics["where_predicates"]:
-                predicates.append(f"{self.type(w['bound_predicate']['type'])}: {self.bounds(w['bound_predicate']['bounds'])}")
+                predicates.append(
+                    f"{self.type(w['bound_predicate']['type'])}: {self.bounds(w['bound_predicate']['bounds'])}"
+                )
         return f"<{', '.join(params)}>" if params else "", f" where {', '.join(predicates)}" if predicates else ""
 
     def call(self, path, function, *outer):
@@ -139,13 +146,20 @@ class Writer:
         ((shape, inner),) = kind.items() if isinstance(kind, dict) else [(kind, [])]
         ids = inner["fields"] if isinstance(inner, dict) else inner
         fields = children(self.crate, ids)
-        is_open = len(fields) < len(ids) or "non_exhaustive" in item["attrs"] or (shape != "tuple" and inner and inner["has_stripped_fields"])
+        is_open = (
+            len(fields) < len(ids)
+            or "non_exhaustive" in item["attrs"]
+            or (shape != "tuple" and inner and inner["has_stripped_fields"])
+        )
         pattern = "".join(f"{f['name']}: a{i}, " for i, f in enumerate(fields)) + (".." if is_open else "")
         checks = "".join(f"let _: &{self.type(f['inner']['struct_field'])} = a{i}; " for i, f in enumerate(fields))
         return f"{path} {{ {pattern} }} => {{ {checks}}}"
 
     def shape(self, path, item, inner):
-        arms = [self.fields(f"{path}::{v['name']}", v["inner"]["variant"]["kind"], v) for v in children(self.crate, inner.get("variants", []))]
+        arms = [
+            self.fields(f"{path}::{v['name']}", v["inner"]["variant"]["kind"], v)
+            for v in children(self.crate, inner.get("variants", []))
+        ]
         if "kind" in inner:
             arms = [self.fields(path, inner["kind"], item)]
         elif "non_exhaustive" in item["attrs"]:
@@ -156,8 +170,8 @@ class Writer:
     def implementation(self, path, trait):
         methods = []
         for item in children(self.crate, trait["items"]):
-            function = item["inner"]["function"]
-            if not function["has_body"]:
+            function = item["inner"].get("function")
+            if function and not function["has_body"]:
                 params, where = self.generics(function["generics"])
                 inputs = ", ".join(f"{name}: {self.type(t)}" for name, t in function["sig"]["inputs"])
                 output = self.type(function["sig"]["output"])
@@ -205,12 +219,13 @@ def examples(library):
             for language, code in re.findall(r"^```(\S*)\n(.*?)^```$", item["docs"] or "", re.MULTILINE | re.DOTALL):
                 if item["crate_id"] == 0 and language in ("", "no_run", "rust", "rust,no_run"):
                     code = re.sub(r"^ *#( |$)", "", code, flags=re.MULTILINE)
-                    yield f"fn f() -> impl Sized {{\n{code}}}"
+                    yield f"let _ = || {{\n{code}}};"
 
 
 def main():
     library = Library(Path(sys.argv[1]))
     print("// Written by record_rust.py from a release. Never edit it.")
+    print("use punctual::{client, wire};")
     for crate, item, path in library.items:
         for use in uses(library, crate, item, path):
             try:
@@ -218,7 +233,7 @@ def main():
             except Unnameable as reason:
                 print(f"left out of {path}: {reason}", file=sys.stderr)
     for example in examples(library):
-        print(f"const _: () = {{ {example} }};")
+        print(f"const _: () = {{ fn f() {{ {example} }} }};")
 
 
 if __name__ == "__main__":

@@ -33,7 +33,9 @@ def differences(old, new, at):
 
 def missing_names(released):
     present = names.of_configuration(BINARY) | names.of_metrics((HERE / "../../docs/reference/metrics.md").read_text())
-    commands = {tuple(itertools.takewhile(lambda word: word[0] != "-", n.split()[1:])) for n in released if n.startswith("command")}
+    commands = {
+        tuple(itertools.takewhile(lambda word: word[0] != "-", n.split()[1:])) for n in released if n.startswith("command")
+    }
     for command in commands:
         present |= names.of_command(BINARY, command)
     return sorted(n for n in released - present if not (n.startswith("command") and names.is_accepted(BINARY, n)))
@@ -53,7 +55,13 @@ class Interface(unittest.TestCase):
             self.assertEqual(missing_names(set(path.read_text().splitlines())), [], path.parent.name)
 
     def test_a_removed_name_is_noticed(self):
-        gone = ["command gone", "command serve --dev VALUE", "command serve --gone", "key log.gone", "metric punctual_gone gauge"]
+        gone = [
+            "command gone",
+            "command serve --dev VALUE",
+            "command serve --gone",
+            "key log.gone",
+            "metric punctual_gone gauge",
+        ]
         self.assertEqual(missing_names({*gone, "command serve --dev", "key log.level"}), gone)
 
     def test_the_http_api_is_not_narrowed(self):

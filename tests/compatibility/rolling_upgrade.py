@@ -1,0 +1,116 @@
+"""Upgrades three nodes under load from a released binary: python3 rolling_upgrade.py OLD_BINARY NEW_BINARY.
+
+Each mixed cluster runs once under an old and once under a new leader. No acknowledged job may be lost or doubled, no
+tick may be missed, and all nodes must end with the same rows. Needs clients/python/src in PYTHONPATH.
+"""
+
+import itertools
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from datetime import datetime
+from pathlib import Path
+
+import punctual
+
+DEV_CLUSTER = Path(__file__).parent / "../../scripts/dev-cluster"
+NODES = (1, 2, 3)
+# Below the ports that the system hands out by itself.
+BASE_PORT = 20_000 + os.getpid() % 1_000 * 10
+SECONDS_MAX = 120
+
+
+def until(what, condition):
+    deadline = time.monotonic() + SECONDS_MAX
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.1)
+
+
+class Load:
+    """One producer, one schedule that fires every second, and a worker that fails each job's first attempt."""
+
+    def __init__(self, client):
+        self.client, self.acknowledged, self.is_over = client, [], threading.Event()
+        retry = {"initial_backoff": "100ms", "max_backoff": "100ms"}
+        self.job = {"kind": "job", "queue": "q", "retry": retry}
+        policies = {"overlap": {"policy": "allow"}, "misfire": {"policy": "fire_all"}}
+        client.put_schedule("default", "tick", {"rule": {"every": "1s"}, **self.job, **policies})
+        self.worker = punctual.Worker("q", client=client, slots=4)
+        self.worker.job("job")(self.handle)
+        self.threads = [threading.Thread(target=run, daemon=True) for run in (self.produce, self.worker.run)]
+        for thread in self.threads:
+            thread.start()
+
+    def handle(self, job):
+        if job.attempt == 1:
+            raise punctual.RetryIn(0.1)
+
+    def produce(self):
+        while not self.is_over.wait(0.05):
+            self.acknowledged.append(self.client.submit_execution("default", self.job)["execution_id"])
+
+    def executions(self):
+        return list(punctual.pages(self.client.list_executions, "default", page_size=500))
+
+    def continues(self):
+        wanted = len(self.acknowledged) + 40
+        until("more submissions", lambda: len(self.acknowledged) >= wanted)
+
+    def check(self):
+        self.is_over.set()
+        self.threads[0].join()
+        self.client.pause_schedule("default", "tick")
+        until("all jobs to succeed", lambda: all(e["state"] == "succeeded" for e in self.executions()))
+        self.worker.drain()
+        self.threads[1].join()
+        jobs = [e["execution_id"] for e in self.executions() if not e["schedule_id"]]
+        assert sorted(jobs) == sorted(self.acknowledged), "a job was lost or doubled"
+        ticks = sorted(datetime.fromisoformat(e["nominal_at"]) for e in self.executions() if e["schedule_id"])
+        assert {(b - a).total_seconds() for a, b in itertools.pairwise(ticks)} == {1}, "a tick was missed or doubled"
+        return f"{len(jobs)} jobs and {len(ticks)} ticks"
+
+
+def upgrade(old, new, directory, cluster):
+    cluster(old, "start")
+    servers = [f"http://127.0.0.1:{BASE_PORT + node}" for node in NODES]
+    client = punctual.Client(servers, token=(directory / "admin-token").read_text().strip(), timeout=SECONDS_MAX)
+    load, level = Load(client), client.get_cluster()["feature_level"]
+    for node in NODES:
+        assert client.get_cluster()["feature_level"] == level, "the level rose beside an old node"
+        cluster(old, "stop", node, "--signal", "KILL" if node == 2 else "TERM")
+        cluster(new, "start", node)
+        for leader in (node, NODES[-1]):
+            load.continues()
+            if client.get_cluster()["leader"] != leader:
+                client.transfer_leadership({"to": leader})
+        load.continues()
+    until("the new feature level", lambda: client.get_cluster()["feature_level"] > level)
+    load.continues()
+    summary = load.check()
+    cluster(new, "stop")
+    for node in NODES[1:]:
+        directories = ["--data-dir", directory / "node-1/data", "--peer", directory / f"node-{node}/data"]
+        subprocess.run([new, "store", "verify", *directories], check=True)
+    print(f"upgraded from feature level {level} with {summary}, none lost or doubled")
+
+
+def main():
+    with tempfile.TemporaryDirectory() as scratch:
+
+        def cluster(binary, *words):
+            command = [DEV_CLUSTER, *map(str, words), "--dir", scratch, "--base-port", str(BASE_PORT)]
+            subprocess.run(command, env={**os.environ, "PUNCTUAL_BIN": binary}, check=True, stdout=subprocess.DEVNULL)
+
+        old, new = sys.argv[1:]
+        try:
+            upgrade(old, new, Path(scratch), cluster)
+        finally:
+            cluster(new, "stop", "--signal", "KILL")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,17 @@
+//! Rust code that was written against a release still compiles.
+//!
+//! The included code uses every public item of `punctual::{client, worker, wire}` with its released type, and contains that
+//! release's examples. Compiling it is the check. See `tests/compatibility/record_rust.py`.
+
+#[allow(
+    warnings,
+    unused,
+    clippy::all,
+    clippy::pedantic,
+    clippy::nursery,
+    clippy::restriction,
+    reason = "generated code that is compiled and never run"
+)]
+mod release_736b044 {
+    include!("compatibility/736b044/library.in");
+}
