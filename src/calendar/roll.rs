@@ -51,7 +51,7 @@ impl Compiled {
         if !self.rolls() {
             return None;
         }
-        self.days_after(after.minus(REACH))
+        self.days_to_roll_after(after.minus(REACH))
             .take_while(|day| regular.is_none_or(|fire| *day < day_of(fire.wall.0)))
             .flat_map(|day| self.rolled_from(day))
             .find(|fire| fire.nominal > after)
@@ -64,7 +64,8 @@ impl Compiled {
         }
         let last = |before| self.prev_in(before, &NONE).map(|fire| day_of(fire.wall.0));
         successors(last(before.plus(REACH)), |day| {
-            Some(last(self.midnight(*day))?.min(day - 1))
+            let day = self.last_day_to_roll(day - 1);
+            Some(last(self.midnight(day + 1))?.min(day))
         })
         .take_while(|day| regular.is_none_or(|fire| *day > day_of(fire.wall.0)))
         .flat_map(|day| self.rolled_from(day).into_iter().rev())
@@ -76,7 +77,7 @@ impl Compiled {
             return 0;
         }
         let days = self
-            .days_after(from.minus(REACH))
+            .days_to_roll_after(from.minus(REACH))
             .take_while(|day| self.midnight(*day) < to.plus(REACH));
         let rolled = days.flat_map(|day| self.rolled_from(day));
         width::to_u64(
@@ -126,6 +127,34 @@ impl Compiled {
     fn days_after(&self, after: Timestamp) -> impl Iterator<Item = i64> {
         let first = self.next_in(after, &NONE).map(|fire| day_of(fire.wall.0));
         successors(first, |day| self.first_day_from(day + 1))
+    }
+
+    /// Like [`Self::days_after`], but it skips days that have no included day to roll to. A calendar may exclude centuries.
+    fn days_to_roll_after(&self, after: Timestamp) -> impl Iterator<Item = i64> {
+        let first = self.next_in(after, &NONE).map(|fire| day_of(fire.wall.0));
+        let (back, ahead) = self.roll_range();
+        successors(first, move |day| {
+            // This ends, because no day after the last supported year is excluded.
+            let included = (day + 1 - back..i64::MAX).find(|day| !self.excluded.has(*day))?;
+            self.first_day_from((included - ahead).max(day + 1))
+        })
+    }
+
+    /// The last day up to `day` that has an included day to roll to.
+    fn last_day_to_roll(&self, day: i64) -> i64 {
+        let (back, ahead) = self.roll_range();
+        let included = (0..=day + ahead).rev().find(|day| !self.excluded.has(*day));
+        (included.unwrap_or(-1) + back).min(day)
+    }
+
+    /// How many days an occurrence may move back, and how many ahead.
+    fn roll_range(&self) -> (i64, i64) {
+        let days = ROLL_DAYS.max.cast_signed();
+        if self.roll == Some(Roll::Next) {
+            (0, days)
+        } else {
+            (days, 0)
+        }
     }
 
     /// The day to which the occurrences of an excluded one move.

@@ -7,7 +7,7 @@ use crate::civil::weekday;
 use punctual_base::time::date::{civil_from_days, days_from_civil, days_in_month};
 
 /// A weekday with an optional position: `FR`, `2FR`, `-1FR`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ByDay {
     /// 0 is every one; 1 the first, -1 the last.
     pub(crate) nth: i64,
@@ -22,7 +22,7 @@ pub(crate) enum Scope {
     Year,
 }
 
-/// The parts of a rule about days. Empty lists restrict nothing.
+/// The parts of a rule about days. The lists are sorted. Empty lists restrict nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DayFilter {
     /// 1 to 12.
@@ -44,7 +44,8 @@ impl DayFilter {
     pub(crate) fn has(&self, day: i64) -> bool {
         let (year, month, dom) = civil_from_days(day);
         let from_either_end = |list: &[i64], position: i64, length: i64| {
-            list.is_empty() || list.contains(&position) || list.contains(&(position - length - 1))
+            let has = |value: i64| list.binary_search(&value).is_ok();
+            list.is_empty() || has(position) || has(position - length - 1)
         };
         let length = i64::from(days_in_month(year, month));
         let (year_day, year_length) = position_in_year(year, day);
@@ -67,11 +68,9 @@ impl DayFilter {
         };
         let from_start = (position - 1) / 7 + 1;
         let from_end = -((length - position) / 7 + 1);
-        let today = weekday(day);
-        let matches = |d: &ByDay| {
-            d.weekday == today && (d.nth == 0 || d.nth == from_start || d.nth == from_end)
-        };
-        self.weekdays.is_empty() || self.weekdays.iter().any(matches)
+        let weekday = weekday(day);
+        let has = |nth| self.weekdays.binary_search(&ByDay { nth, weekday }).is_ok();
+        self.weekdays.is_empty() || [0, from_start, from_end].into_iter().any(has)
     }
 
     fn has_week(&self, day: i64) -> bool {

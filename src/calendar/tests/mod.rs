@@ -2,6 +2,7 @@
 
 mod cases;
 mod doc;
+mod expansion;
 mod named;
 mod properties;
 mod recurrences;

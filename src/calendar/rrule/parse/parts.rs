@@ -5,7 +5,7 @@ use crate::civil::{DAY, END_LABEL, weekday};
 use crate::error::RuleError;
 use crate::foreign::Notation;
 use crate::rrule::days::{ByDay, DayFilter, Scope};
-use crate::rrule::{COUNT_MAX, Clock, Freq, Rrule};
+use crate::rrule::{COUNT_MAX, Clock, Freq, Rrule, Times};
 use crate::zone::Zone;
 use punctual_base::time::date::civil_from_days;
 
@@ -174,15 +174,20 @@ impl Parts {
         let hours = or(&self.hours, time / 3_600);
         let minutes = or(&self.minutes, time / 60 % 60);
         let seconds = or(&self.seconds, time % 60);
-        let positions = self.positions.iter().filter_map(|p| i32::try_from(*p).ok());
+        self.weekdays.sort_unstable();
+        self.weekdays.dedup();
         let mut rule = Rrule {
             freq,
             interval: self.interval,
             start,
             last: self.until.map_or(END_LABEL - 1, |u| last_label(u, zone)),
-            times: times(&hours, &minutes, &seconds),
             clock: self.clock(freq, &minutes, &seconds),
-            positions: positions.collect(),
+            times: Times {
+                hours,
+                minutes,
+                seconds,
+            },
+            positions: self.positions,
             extra: Vec::new(),
             removed: Vec::new(),
             text: self.text,
@@ -216,18 +221,6 @@ fn last_label(until: Stamp, zone: Option<&Zone>) -> i64 {
         .get(zone.index_at(until.label))
         .map_or(label, |s| s.seen_until - 1);
     label.max(seen)
-}
-
-fn times(hours: &[i64], minutes: &[i64], seconds: &[i64]) -> Vec<i64> {
-    let mut out = Vec::with_capacity(hours.len() * minutes.len() * seconds.len());
-    for h in hours {
-        for m in minutes {
-            out.extend(seconds.iter().map(|s| h * 3_600 + m * 60 + s));
-        }
-    }
-    out.sort_unstable();
-    out.dedup();
-    out
 }
 
 fn bits(values: &[i64]) -> u64 {
