@@ -33,6 +33,7 @@ use punctual_base::time::Millis;
 use punctual_model::access::{Role, SecretHash, Token};
 use punctual_model::command::Actor;
 use punctual_model::command::outcome::Refusal;
+use punctual_state::resident::Resident;
 
 /// Begins every token, so that people and scanners for leaked secrets know one.
 pub const PREFIX: &str = "punctual_";
@@ -86,7 +87,7 @@ impl Credential {
         match token.filter(|t| t.len() == LETTERS && t.starts_with(PREFIX)) {
             Some(token) => Ok(Self::Token(hash(token))),
             None => Err(unauthenticated(
-                "the Authorization header must be \"Bearer \" and a token, which begins with punctual_",
+                "the Authorization header must be \"Bearer \" followed by a token that begins with punctual_",
             )),
         }
     }
@@ -177,6 +178,8 @@ pub struct Rights {
     pub actor: Actor,
     /// The token; `None`: nobody was asked for one, and everything is allowed.
     pub token: Option<Arc<Token>>,
+    /// The share of the node's capacity that the caller uses; `None` if it can access all tenants.
+    pub share: Option<Arc<str>>,
 }
 
 impl Rights {
@@ -186,6 +189,7 @@ impl Rights {
         Self {
             actor: Actor::Anonymous,
             token: None,
+            share: None,
         }
     }
 
@@ -231,6 +235,42 @@ impl Rights {
     }
 }
 
+/// A token's name in the audit log. A token chooses the names of the tokens that it mints, so those always carry its name.
+fn actor_of(token: &Token) -> Actor {
+    let name = token.id.as_str();
+    let is_derived = |parent: &TokenId| {
+        let rest = name.strip_prefix(parent.as_str());
+        rest.is_some_and(|rest| rest.starts_with('.'))
+    };
+    Actor::Named(match &token.spec.parent {
+        Some(parent) if !is_derived(parent) => format!("{parent}/{name}"),
+        _ => name.to_owned(),
+    })
+}
+
+/// Tokens for the same tenants use the same share. A minted token uses its parent's, or minting would multiply the share.
+fn share_of(resident: &Resident, token: &Token) -> Option<Arc<str>> {
+    let parent = token.spec.parent.as_ref();
+    let parent = parent.and_then(|id| resident.tokens.get(id));
+    let inherited = parent.and_then(|row| row.spec.tenants.as_ref());
+    Some(inherited.or(token.spec.tenants.as_ref())?.join(",").into())
+}
+
+/// Whether every name that `name` covers is also covered by `wanted`.
+fn is_covered(wanted: &str, name: &str) -> bool {
+    match name.strip_suffix('*') {
+        Some(prefix) => wanted.ends_with('*') && covers(wanted, prefix),
+        None => covers(wanted, name),
+    }
+}
+
+/// Whether `inner` covers no name that `outer` does not. `None` stands for all names.
+pub(crate) fn is_subset(inner: Option<&[String]>, outer: Option<&[String]>) -> bool {
+    let Some(outer) = outer else { return true };
+    let is_inside = |name: &String| outer.iter().any(|wanted| is_covered(wanted, name));
+    inner.is_some_and(|names| names.iter().all(is_inside))
+}
+
 /// Whether `wanted`, a name or a prefix with `*` at the end, covers `name` (which may be such a prefix itself).
 #[must_use]
 pub fn covers(wanted: &str, name: &str) -> bool {
@@ -263,18 +303,17 @@ pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
     if !rights.may(right) {
         let roles: Vec<&str> = right.roles().iter().map(|role| role.as_str()).collect();
         let detail = format!(
-            "the call takes a token with the role {}; this one has another",
+            "this request requires a token with the role {}",
             roles.join(" or ")
         );
         return Err(Error::new(Code::Forbidden, detail));
     }
     if route.is_about_all() && right > Right::Known && !rights.is_whole() {
-        let detail = "the call is about all tenants and queues, and the token reaches some of them";
+        let detail = "this request applies to the whole cluster; use a token that is not limited to some tenants or queues";
         return Err(Error::new(Code::Forbidden, detail));
     }
     if route.is_about_all_queues() && !rights.reaches_all_queues() {
-        let detail =
-            "the call is about all queues of the tenant, and the token reaches some of them";
+        let detail = "this request applies to the whole tenant; use a token that is not limited to some queues";
         return Err(Error::new(Code::Forbidden, detail));
     }
     Ok(())
@@ -286,7 +325,7 @@ pub(crate) fn unauthenticated(detail: &str) -> Error {
 
 fn no_token() -> Error {
     unauthenticated(
-        "send a token: Authorization: Bearer punctual_…; the command line takes it from PUNCTUAL_TOKEN",
+        "send a token in the header Authorization: Bearer punctual_…; the CLI reads it from PUNCTUAL_TOKEN",
     )
 }
 
@@ -303,9 +342,22 @@ impl Api {
         let parent = token.spec.parent.as_ref();
         let has_parent = |id: &TokenId| resident.tokens.get(id).is_some_and(|row| row.holds(now));
         (is_meant && token.holds(now) && parent.is_none_or(has_parent)).then(|| Rights {
-            actor: Actor::Named(token.id.to_string()),
+            actor: actor_of(token),
+            share: share_of(&resident, token),
             token: Some(Arc::new(token.clone())),
         })
+    }
+
+    /// The share that a request uses before it is authenticated. All unknown tokens use one share.
+    pub(crate) fn share_of(&self, credential: Credential) -> Option<Arc<str>> {
+        let Credential::Token(hash) = credential else {
+            return None;
+        };
+        let resident = self.replica.resident();
+        match resident.token_like(&hash) {
+            Some(token) => share_of(&resident, token),
+            None => Some("".into()),
+        }
     }
 
     /// Looks at the `Authorization` header before the body is read: nobody's body is.
@@ -321,7 +373,7 @@ impl Api {
         let guarded = route.filter(is_guarded);
         let found = match header {
             Some(_) if self.config.login == Login::Off => {
-                let detail = "this node has no authentication: send no Authorization header, so that nobody mistakes it for one";
+                let detail = "this node runs without authentication and would not check the token; remove the Authorization header";
                 return Err(Error::new(Code::AuthNotConfigured, detail));
             }
             Some(text) => Credential::of_header(text),
@@ -387,8 +439,7 @@ impl Api {
         }
         let now = self.runtime.clock().monotonic();
         if !self.access.may_fail(now) {
-            let detail =
-                "too many calls come with tokens that are not known; known ones are not held up";
+            let detail = "too many requests with unknown tokens; check the token and retry (valid tokens are not affected)";
             return Err(Error::new(Code::TooManyRequests, detail).after(Millis::secs(1)));
         }
         if !self.leader.in_office() {
@@ -400,7 +451,9 @@ impl Api {
             }
         }
         let unknown = || {
-            unauthenticated("the token is not known: it was revoked, has expired, or never was one")
+            unauthenticated(
+                "the token is not valid: it was revoked, has expired, or does not belong to this cluster",
+            )
         };
         self.rights_of(hash).ok_or_else(unknown)
     }
@@ -414,7 +467,7 @@ impl Api {
             Credential::Token(hash)
                 if self.config.login != Login::Off && call.rights.token.is_some() =>
             {
-                let gone = || unauthenticated("the token was revoked meanwhile, or has expired");
+                let gone = || unauthenticated("the token has been revoked or has expired");
                 self.rights_of(&hash).map(drop).ok_or_else(gone)
             }
             _ => Ok(()),

@@ -133,7 +133,7 @@ pub fn merge_patch(target: &[u8], patch: &[u8]) -> Result<Vec<u8>, Error> {
         Error::new(Code::MalformedJson, format!("the body is not JSON: {e}"))
     };
     if patch.len() > PATCH_BYTES {
-        let detail = format!("a merge patch may have {PATCH_BYTES} bytes at most");
+        let detail = format!("a merge patch is limited to {PATCH_BYTES} bytes");
         return Err(Error::new(Code::BodyTooLarge, detail));
     }
     let target: &RawValue = serde_json::from_slice(target).map_err(malformed)?;
@@ -142,7 +142,7 @@ pub fn merge_patch(target: &[u8], patch: &[u8]) -> Result<Vec<u8>, Error> {
         return Err(Error::fields(vec![FieldError {
             pointer: String::new(),
             code: "invalid".into(),
-            detail: "a merge patch is a JSON object with the fields to change".into(),
+            detail: "a merge patch must be a JSON object with the fields to change".into(),
         }]));
     }
     let mut issues = Issues::default();
@@ -164,7 +164,7 @@ fn refuse_twice(value: &RawValue, at: &At<'_>, depth: usize, issues: &mut Issues
         let place = at.key(&name);
         refuse_twice(member, &place, depth - 1, issues);
         if !names.insert(name.clone()) {
-            issues.add(&place, "invalid", "is there twice");
+            issues.add(&place, "invalid", "appears twice; remove one");
         }
     }
 }

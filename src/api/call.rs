@@ -168,7 +168,7 @@ impl Call {
             true => Ok(()),
             false => Err(Error::new(
                 Code::QueueNotAllowed,
-                format!("the token does not reach the queue {queue}"),
+                format!("the token does not have access to the queue {queue}"),
             )),
         }
     }
@@ -290,7 +290,7 @@ impl Call {
         let mut issues = Issues::default();
         let of_query = self.param("reason")?.map(str::to_owned);
         if of_query.is_some() && of_body.is_some() && of_query != of_body {
-            let detail = "the body has another reason; give one of them";
+            let detail = "differs from the reason in the body; give only one of them";
             return Err(Error::parameter("query:reason", detail));
         }
         let reason = of_body.or(of_query);
@@ -337,7 +337,7 @@ fn if_none_match(request: &Request) -> Result<(), Error> {
         None | Some("*") => Ok(()),
         Some(_) => Err(Error::parameter(
             "header:if-none-match",
-            "only * is known here: create only",
+            "only * is supported, which creates the object only if it does not exist",
         )),
     }
 }
@@ -349,7 +349,7 @@ fn revision_tag(text: &str) -> Result<Revision, Error> {
         .ok_or_else(|| {
             Error::parameter(
                 "header:if-match",
-                format!("{text:?} is not one ETag as this API gives them, such as \"8123.0\""),
+                format!("{text:?} is not a single ETag from this API, such as \"8123.0\""),
             )
         })
 }

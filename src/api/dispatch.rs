@@ -13,13 +13,13 @@
 //! 6. While the leader's disk is nearly full, nothing that adds work is written.
 
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use crate::Api;
 use crate::access::Rights;
 use crate::call::{Call, Request, parse_query};
 use crate::forward;
+use crate::offload::{Caller, is_expensive};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Access, Matched, Route};
@@ -29,8 +29,6 @@ use punctual_leader::clock::age;
 use punctual_model::command::Actor;
 use punctual_raft::BarrierError;
 
-/// Bodies that are longer take a while to parse.
-const LONG_BODY: usize = 64 * 1024;
 /// How long a read waits for `min_index` to be applied, and a stale one for a node that was restarted.
 const MIN_INDEX_WAIT: Duration = Duration::from_secs(10);
 
@@ -68,8 +66,7 @@ impl Freshness {
         let consistency = match call.param("consistency")? {
             None | Some("linearizable") => Consistency::Linearizable,
             Some("stale") if route.may_wait(&call.query)? => {
-                let detail =
-                    "who waits for a result is told by the leader; leave stale or wait_ms out";
+                let detail = "only the leader can wait for a result; remove either consistency=stale or wait_ms";
                 return Err(Error::parameter("query:consistency", detail));
             }
             Some("stale") => Consistency::Stale,
@@ -96,16 +93,23 @@ fn check_headers(route: &Route, request: &Request) -> Result<(), Error> {
         None => Ok(()),
     };
     if !route.conditional {
-        refuse("if-match", "this call has no condition; leave it out")?;
-        refuse("if-none-match", "this call has no condition; leave it out")?;
+        refuse(
+            "if-match",
+            "this endpoint does not support conditional requests; remove the header",
+        )?;
+        refuse(
+            "if-none-match",
+            "this endpoint does not support conditional requests; remove the header",
+        )?;
     } else if route.method != "PUT" {
-        refuse("if-none-match", "only a PUT may create; leave it out")?;
+        refuse(
+            "if-none-match",
+            "is supported only with PUT; remove the header",
+        )?;
     }
     if let Some(field) = route.repeated_by {
-        let detail = format!(
-            "this call is repeated under the {field} of its body, so that its answer is still that of the first; leave \
-             the header out"
-        );
+        let detail =
+            format!("this endpoint detects retries by the {field} in its body; remove the header");
         refuse("idempotency-key", &detail)?;
     }
     Ok(())
@@ -158,7 +162,10 @@ impl Api {
             Matched::Route(route, path) => (route, path),
             Matched::OtherMethods(methods) => {
                 let list = methods.into_iter().collect::<Vec<_>>().join(", ");
-                let detail = format!("{} is not known here; there is {list}", request.method);
+                let detail = format!(
+                    "this endpoint does not support {}; use {list}",
+                    request.method
+                );
                 return Err(Error {
                     allow: Some(list),
                     ..Error::new(Code::MethodNotAllowed, detail)
@@ -167,7 +174,10 @@ impl Api {
             Matched::Nothing => {
                 return Err(Error::new(
                     Code::RouteNotFound,
-                    format!("there is no {} {}; see /docs", request.method, request.path),
+                    format!(
+                        "there is no endpoint {} {}; see /docs",
+                        request.method, request.path
+                    ),
                 ));
             }
         };
@@ -176,8 +186,8 @@ impl Api {
             if !route.params.iter().any(|p| p.name == name) {
                 let known: Vec<_> = route.params.iter().map(|p| p.name).collect();
                 let detail = match known.is_empty() {
-                    true => "is not known here; this call has no parameters".to_owned(),
-                    false => format!("is not known here; there is {}", known.join(", ")),
+                    true => "is unknown; this endpoint has no parameters".to_owned(),
+                    false => format!("is unknown; the valid parameters are {}", known.join(", ")),
                 };
                 return Err(Error::parameter(format!("query:{name}"), detail));
             }
@@ -185,7 +195,7 @@ impl Api {
         if route.body.is_none() && !request.body.is_empty() && route.method != "GET" {
             return Err(Error::new(
                 Code::MalformedRequest,
-                "this call takes no body",
+                "this endpoint takes no request body",
             ));
         }
         check_headers(route, &request)?;
@@ -209,52 +219,46 @@ impl Api {
         let fresh = Freshness::of(route, &call)?;
         let waits = route.may_wait(&call.query)?;
         match route.access {
-            Access::Local if call.dry_run()? => self.rehearse(route, call).await,
-            Access::Local => self.handle(route, call).await,
+            Access::Local => self.execute(route, call).await,
             Access::Read if !waits => self.read(route, call, fresh).await,
             _ if self.leader.in_office() => {
                 if let Some(index) = fresh.min_index {
                     self.reach(index).await?;
                 }
-                match call.dry_run()? {
-                    true => self.rehearse(route, call).await,
-                    false => {
-                        if route.adds_work {
-                            self.check_disk()?;
-                        }
-                        self.handle(route, call).await
-                    }
+                if route.adds_work && !call.dry_run()? {
+                    self.check_disk()?;
                 }
+                let share = call.rights.share.as_ref().filter(|_| waits);
+                let _waiting = self.shares.waiting.take_share(share)?;
+                self.execute(route, call).await
             }
             _ if origin == Origin::Peer => Err(self.no_leader()),
             _ => self.pass_on(&call, waits).await,
         }
     }
 
-    /// Runs the handler. Its first step parses and checks the body: a long one would hold up the requests that share the
-    /// thread, so they move to another one for that time.
+    /// Runs the request on this node, within its caller's limits.
+    async fn execute(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
+        let caller = Caller::of(route, &call);
+        if call.dry_run()? {
+            // Each dry run holds a copy of the in-memory state.
+            let _copy = self.shares.dry_runs.take(&caller.name, 1).await?;
+            return Box::pin(self.offload(&caller, self.rehearse(route, call))).await;
+        }
+        match is_expensive(route, &call) {
+            true => Box::pin(self.offload(&caller, self.handle(route, call))).await,
+            false => caller.pays_for(self.handle(route, call)).await,
+        }
+    }
+
     async fn handle(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
         self.check_named(route, &call)?;
-        let has_threads = |runtime: tokio::runtime::Handle| {
-            runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread
-        };
-        let is_apart = call.request.body.len() > LONG_BODY
-            && tokio::runtime::Handle::try_current().is_ok_and(has_threads);
         let mut handling = (route.handler)(Arc::clone(self), call);
         if let Some(corrections) = self.leader.corrections() {
             let mut plain = handling;
             handling = Box::pin(std::future::poll_fn(move |context| {
                 Corrections::during(Some(&corrections), || plain.as_mut().poll(context))
             }));
-        }
-        if is_apart {
-            let step = std::future::poll_fn(|context| {
-                let step = tokio::task::block_in_place(|| handling.as_mut().poll(context));
-                Poll::Ready(step)
-            });
-            if let Poll::Ready(result) = step.await {
-                return result;
-            }
         }
         handling.await
     }
@@ -290,7 +294,7 @@ impl Api {
             Consistency::Stale if route.any_time => {}
             Consistency::Stale => self.recover().await?,
         }
-        let reply = self.handle(route, call).await?;
+        let reply = self.execute(route, call).await?;
         if fresh.consistency == Consistency::Linearizable {
             return Ok(reply);
         }
@@ -334,8 +338,7 @@ impl Api {
             Ok(outcome) => outcome,
             Err(_) => Err(Error::new(
                 Code::IndexNotReached,
-                "this node was restarted, and no leader has told it yet how far the log goes: it may show less than it did \
-                 before; ask another node",
+                "this node has restarted and has not caught up with a leader yet; send the request to another node",
             )),
         }
     }
@@ -379,11 +382,11 @@ impl Api {
         let is_cut_off = status.quorum_ack_age_ms.is_some_and(|age| age > 1_000);
         let detail = match status.leader {
             Some(id) if id == status.id && is_cut_off => {
-                "this node led, and no majority of the nodes answers it"
+                "this node was the leader but cannot reach a majority of the nodes"
             }
-            Some(id) if id == status.id => "this node is taking office",
-            Some(_) => "the leader is just changing",
-            None => "no leader is known now",
+            Some(id) if id == status.id => "this node is becoming the leader",
+            Some(_) => "the leader is changing",
+            None => "no leader has been elected",
         };
         Error::new(Code::NoLeader, format!("{detail}; nothing was done"))
     }

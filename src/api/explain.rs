@@ -6,7 +6,7 @@
 //! Invariants:
 //! 1. No rule of its own. Whether a gate is open is asked where grants are decided; only the words are made here.
 //! 2. An answer names people, workers and kinds only to whom other calls would name them.
-//! 3. Everything but the search for the holders of one key is bounded by constants, because apply waits meanwhile.
+//! 3. Everything but the search for the leases that fill a limit is bounded by constants, because apply waits meanwhile.
 
 mod execution;
 mod queue;

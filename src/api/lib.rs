@@ -32,6 +32,7 @@ pub mod idempotency;
 pub mod issues;
 pub mod locks;
 pub mod metrics;
+mod offload;
 pub mod openapi;
 pub mod pages;
 pub mod problem;
@@ -39,6 +40,7 @@ pub mod reads;
 pub mod reply;
 pub mod routes;
 pub mod server;
+mod shares;
 pub mod strict;
 pub mod tls;
 
@@ -127,8 +129,9 @@ pub struct Api {
     access: access::Notes,
     /// Places for backups on their way.
     backups: Arc<Semaphore>,
-    /// Places for consumers of the change feed.
-    consumers: Arc<Semaphore>,
+    shares: shares::Shares,
+    /// Threads for expensive requests.
+    threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn Pages>>,
     stopping: AtomicBool,
     stop_told: Notify,
@@ -148,6 +151,7 @@ impl Api {
             compiler: Compiler::default(),
             free_bytes: parts.free_bytes,
             tls: parts.tls,
+            shares: shares::Shares::new(parts.config.waiting_max),
             config: parts.config,
             metrics: Metrics::new(&routes),
             routes,
@@ -158,9 +162,7 @@ impl Api {
             backups: Arc::new(Semaphore::new(
                 punctual_wire::limits::BACKUPS_AT_ONCE.longest(),
             )),
-            consumers: Arc::new(Semaphore::new(
-                punctual_wire::limits::FEED_CONSUMERS.longest(),
-            )),
+            threads: Arc::new(Semaphore::new(offload::THREADS)),
             pages: OnceLock::new(),
             stopping: AtomicBool::new(false),
             stop_told: Notify::new(),

@@ -52,17 +52,17 @@ macro_rules! codes {
 codes! {
     MalformedRequest: "malformed_request", 400, false, "The request is not well-formed HTTP.";
     MalformedJson: "malformed_json", 400, false, "The body is not JSON.";
-    InvalidRequest: "invalid_request", 422, false, "Fields of the request are wrong.";
-    InvalidParameter: "invalid_parameter", 400, false, "A query parameter or header is wrong.";
-    InvalidCursor: "invalid_cursor", 400, false, "The cursor is not one that this list gave out.";
-    NotSupported: "not_supported", 422, false, "A known feature that this version does not have.";
-    NotImplemented: "not_implemented", 501, false, "A transfer coding other than chunked.";
+    InvalidRequest: "invalid_request", 422, false, "The request has invalid fields.";
+    InvalidParameter: "invalid_parameter", 400, false, "A query parameter or header is invalid.";
+    InvalidCursor: "invalid_cursor", 400, false, "The cursor is not valid for this list.";
+    NotSupported: "not_supported", 422, false, "This version does not support the feature.";
+    NotImplemented: "not_implemented", 501, false, "The transfer coding is not supported; use chunked.";
     AuthNotConfigured: "auth_not_configured", 400, false,
         "An Authorization header was sent, but authentication is not configured.";
-    Unauthenticated: "unauthenticated", 401, false, "No token came with the request, or one that does not hold.";
-    Forbidden: "forbidden", 403, false, "The token does not allow the call.";
-    OriginRefused: "origin_refused", 403, false, "A web page of another origin may not call this node.";
-    RouteNotFound: "route_not_found", 404, false, "There is no such call.";
+    Unauthenticated: "unauthenticated", 401, false, "The request has no valid token.";
+    Forbidden: "forbidden", 403, false, "The token does not have permission for this request.";
+    OriginRefused: "origin_refused", 403, false, "The request comes from a host or origin that is not allowed.";
+    RouteNotFound: "route_not_found", 404, false, "The endpoint does not exist.";
     MethodNotAllowed: "method_not_allowed", 405, false, "The resource does not support the method.";
     TenantNotFound: "tenant_not_found", 404, false, "The tenant does not exist.";
     QueueNotFound: "queue_not_found", 404, false, "The queue does not exist.";
@@ -70,74 +70,74 @@ codes! {
     ScheduleNotFound: "schedule_not_found", 404, false, "The schedule does not exist.";
     CalendarNotFound: "calendar_not_found", 404, false, "The calendar does not exist.";
     ExecutionNotFound: "execution_not_found", 404, false, "The execution does not exist.";
-    OperationNotFound: "operation_not_found", 404, false, "There is no such operation.";
-    PlanNotFound: "plan_not_found", 404, false, "There is no such plan.";
+    OperationNotFound: "operation_not_found", 404, false, "The operation does not exist.";
+    PlanNotFound: "plan_not_found", 404, false, "The plan does not exist.";
     ResourceNotFound: "resource_not_found", 404, false, "No manifest manages a resource of this name.";
     WorkerNotFound: "worker_not_found", 404, false, "The leader has not seen this worker.";
-    TokenNotFound: "token_not_found", 404, false, "There is no token of this name.";
-    MemberNotFound: "member_not_found", 404, false, "The node is not a member.";
+    TokenNotFound: "token_not_found", 404, false, "The token does not exist.";
+    MemberNotFound: "member_not_found", 404, false, "The node is not a member of the cluster.";
     RequestTimeout: "request_timeout", 408, true, "The body did not arrive in time.";
-    AlreadyExists: "already_exists", 409, false, "It exists already.";
-    IdConflict: "id_conflict", 409, false, "The chosen id belongs to another execution with other content.";
+    AlreadyExists: "already_exists", 409, false, "An object with this name already exists.";
+    IdConflict: "id_conflict", 409, false, "An execution with this id already exists and has different content.";
     UniqueKeyHeld: "unique_key_held", 409, false, "An open execution holds the unique key.";
-    Overlap: "overlap", 409, false, "An execution of the schedule is open.";
-    DependencyNotFound: "dependency_not_found", 422, false, "An execution to run after does not exist.";
-    DependencyUnmet: "dependency_unmet", 409, false, "An execution to run after has not ended as it must.";
-    CalendarInUse: "calendar_in_use", 409, false, "A schedule names the calendar.";
+    Overlap: "overlap", 409, false, "The schedule's previous execution has not finished.";
+    DependencyNotFound: "dependency_not_found", 422, false, "A dependency of the execution does not exist.";
+    DependencyUnmet: "dependency_unmet", 409, false, "A dependency of the execution did not end with the required result.";
+    CalendarInUse: "calendar_in_use", 409, false, "The calendar is used by a schedule.";
     ScheduleCompleted: "schedule_completed", 409, false, "The schedule is completed.";
-    NotFinal: "not_final", 409, false, "The execution is not final.";
-    AlreadyFinal: "already_final", 409, false, "The execution is final.";
+    NotFinal: "not_final", 409, false, "The execution has not finished.";
+    AlreadyFinal: "already_final", 409, false, "The execution has already finished.";
     OperationEnded: "operation_ended", 409, false, "The operation has ended.";
-    ManagedByManifest: "managed_by_manifest", 409, false, "A collection of manifests manages the object.";
-    PruneGuard: "prune_guard", 409, false, "The prune looks like an accident.";
-    Pinned: "pinned", 409, false, "The change was rolled back before.";
-    ResourceBusy: "resource_busy", 409, false, "The state of the resource at its provider does not allow it.";
-    BaseMoved: "base_moved", 409, false, "A resource is not as it was when the change was planned.";
-    PlanHashMismatch: "plan_hash_mismatch", 409, false, "The plan has another hash.";
+    ManagedByManifest: "managed_by_manifest", 409, false, "The object is managed by a manifest.";
+    PruneGuard: "prune_guard", 409, false, "The plan would delete so much that it needs confirmation.";
+    Pinned: "pinned", 409, false, "This version is blocked because it was rolled back earlier.";
+    ResourceBusy: "resource_busy", 409, false, "The resource's state at its provider does not allow this change.";
+    BaseMoved: "base_moved", 409, false, "A resource has changed since the plan was made.";
+    PlanHashMismatch: "plan_hash_mismatch", 409, false, "The hash does not match the plan.";
     PlanEnded: "plan_ended", 409, false, "The plan is applied, expired or incomplete.";
-    PlanRejected: "plan_rejected", 409, false, "Somebody rejected the plan.";
-    ApprovalRequired: "approval_required", 409, false, "The plan lacks approvals.";
+    PlanRejected: "plan_rejected", 409, false, "The plan was rejected.";
+    ApprovalRequired: "approval_required", 409, false, "The plan needs more approvals.";
     ApprovalSelf: "approval_self", 403, false, "The author of a plan may not approve it.";
     PolicyDenied: "policy_denied", 403, false, "A policy forbids the plan, or no change window is open.";
     PolicyMoved: "policy_moved", 409, true, "Policies changed while the plan was evaluated.";
-    NotDeadLettered: "not_dead_lettered", 409, false, "The execution is no dead letter.";
-    ExecutionLeased: "execution_leased", 409, true, "A worker has the execution.";
-    QueueInUse: "queue_in_use", 409, false, "The queue holds work, or a schedule names it.";
+    NotDeadLettered: "not_dead_lettered", 409, false, "The execution is not a dead letter.";
+    ExecutionLeased: "execution_leased", 409, true, "A worker is running the execution.";
+    QueueInUse: "queue_in_use", 409, false, "The queue has open executions or is used by a schedule.";
     TenantDeleting: "tenant_deleting", 409, false, "The tenant is being deleted.";
     FeedDisabled: "feed_disabled", 409, false, "The change feed is off.";
-    Protected: "protected", 409, false, "It always exists.";
-    Contended: "contended", 409, true, "Others kept changing the object; nothing was done.";
+    Protected: "protected", 409, false, "The default tenant and the default queue cannot be deleted.";
+    Contended: "contended", 409, true, "Concurrent changes prevented the update; nothing was changed.";
     IdempotencyInProgress: "idempotency_in_progress", 409, true,
-        "A request with the same idempotency key is under way.";
-    MembershipInProgress: "membership_in_progress", 409, true, "Another change of members is under way.";
+        "A request with the same idempotency key is in progress.";
+    MembershipInProgress: "membership_in_progress", 409, true, "Another membership change is in progress.";
     MemberBehind: "member_behind", 409, true, "The node has not caught up with the log.";
-    MembershipRefused: "membership_refused", 409, false, "The change makes no sense for these members.";
+    MembershipRefused: "membership_refused", 409, false, "The membership change is not possible in this cluster.";
     UpgradeUnfinished: "upgrade_unfinished", 409, true,
-        "Not every node runs a version that knows what the request uses.";
-    ClockNotManual: "clock_not_manual", 409, false, "The clock of this node moves by itself.";
+        "The request uses a feature that is available only after all nodes are upgraded.";
+    ClockNotManual: "clock_not_manual", 409, false, "This node was not started with a manual clock.";
     EventsGone: "events_gone", 410, false, "The change feed cannot resume from this position without a gap.";
-    RevisionMismatch: "revision_mismatch", 412, false, "The object has another revision.";
+    RevisionMismatch: "revision_mismatch", 412, false, "The object's revision does not match the expected one.";
     BodyTooLarge: "body_too_large", 413, false, "The body is larger than allowed.";
     PayloadTooLarge: "payload_too_large", 413, false, "A payload, result or progress is larger than allowed.";
     HeadTooLarge: "head_too_large", 431, false, "The request line and the headers are larger than allowed.";
     UnsupportedMediaType: "unsupported_media_type", 415, false, "The body must be plain JSON.";
     IdempotencyConflict: "idempotency_conflict", 422, false,
-        "The idempotency key was used with another request.";
-    TooLarge: "too_large", 413, false, "The change is larger than the log can carry at once.";
-    QuotaExceeded: "quota_exceeded", 429, true, "A quota is used up.";
-    QuotaReached: "quota_reached", 403, false, "A quota on stored objects is used up.";
-    QueueNotAllowed: "queue_not_allowed", 403, false, "The tenant may not use the queue.";
-    TooManyRequests: "too_many_requests", 429, true, "The node has too many requests in hand.";
-    Overloaded: "overloaded", 429, true, "Too much work waits to be written.";
-    NoLeader: "no_leader", 503, true, "No leader is known or in office now.";
-    NoQuorum: "no_quorum", 503, true, "No majority of the nodes answered in time.";
-    IndexNotReached: "index_not_reached", 503, true, "This node has not applied the wanted index in time.";
+        "The idempotency key was already used for a different request.";
+    TooLarge: "too_large", 413, false, "The change is too large for one log entry.";
+    QuotaExceeded: "quota_exceeded", 429, true, "A quota on unfinished work is reached; retry later.";
+    QuotaReached: "quota_reached", 403, false, "A limit on the number of stored objects is reached.";
+    QueueNotAllowed: "queue_not_allowed", 403, false, "The tenant or token may not use the queue.";
+    TooManyRequests: "too_many_requests", 429, true, "Too many requests are in progress.";
+    Overloaded: "overloaded", 429, true, "Too many writes are waiting; retry shortly.";
+    NoLeader: "no_leader", 503, true, "The cluster has no leader at the moment.";
+    NoQuorum: "no_quorum", 503, true, "A majority of the nodes did not respond in time.";
+    IndexNotReached: "index_not_reached", 503, true, "This node did not catch up to the requested log index in time.";
     OutcomeUnknown: "outcome_unknown", 503, true,
-        "The request may or may not have been carried out; repeat it with the same idempotency key.";
+        "The request may or may not have taken effect; retry it with the same idempotency key.";
     Stopping: "stopping", 503, true, "The node is stopping.";
     DiskReserve: "disk_reserve", 507, true,
-        "The leader's disk is nearly full: no new work is taken, and what is there can end.";
-    Internal: "internal", 500, false, "The node met an error of its own.";
+        "The leader's disk is nearly full. New work is rejected; existing work can still finish.";
+    Internal: "internal", 500, false, "Internal server error.";
 }
 
 /// An error on its way to an answer.
@@ -265,10 +265,10 @@ impl Error {
 impl From<Fault> for Error {
     /// Logged here, once; the caller is told nothing of the inside.
     fn from(fault: Fault) -> Self {
-        tracing::error!(%fault, "a request met a fault");
+        tracing::error!(%fault, "a request failed with an internal error");
         Self::new(
             Code::Internal,
-            "the node met an error of its own; its log has the cause",
+            "an internal error occurred; see the node's log for the cause",
         )
     }
 }

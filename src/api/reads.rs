@@ -13,13 +13,12 @@ use crate::explain::brief;
 use crate::problem::{Code, Error};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
-use punctual_base::rt::blocking;
 use punctual_base::time::Timestamp;
-use punctual_base::time::corrections::Corrections;
 use punctual_base::time::duration;
 use punctual_base::width;
 use punctual_calendar::Compiled;
 use punctual_calendar::planner::identity;
+use punctual_model::almanac::Almanac;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::policy::Overlap;
 use punctual_model::schedule::{Schedule, ScheduleSpec, ScheduleStatus, SkipRecord};
@@ -173,8 +172,53 @@ fn long_retries(spec: &ScheduleSpec, rule: &Compiled, next: Timestamp) -> Option
     })
 }
 
+/// What showing a schedule needs of the in-memory state. Apply waits while that state is held, so rules are compiled without it.
+pub struct ScheduleView<'a> {
+    tenant: &'a TenantId,
+    row: &'a Schedule,
+    queue: String,
+    now: Timestamp,
+    /// `None`: a calendar or time zone of the rule is missing.
+    pub rule: Option<Compiled>,
+}
+
+impl ScheduleView<'_> {
+    /// Nominal times that have passed, that nothing will run, and that are not written down yet.
+    #[must_use]
+    pub fn lapsed(&self, status: &ScheduleStatus, now: Timestamp) -> Vec<SkipRecord> {
+        let lapsed = |rule| punctual_calendar::planner::lapsed(self.row, status, rule, now.shown());
+        self.rule.as_ref().map(lapsed).unwrap_or_default()
+    }
+
+    /// The schedule as responses show it.
+    #[must_use]
+    pub fn show(
+        &self,
+        status: &ScheduleStatus,
+        open: wire::OpenCounts,
+        is_basic: bool,
+    ) -> wire::Schedule {
+        let (row, compiled) = (self.row, self.rule.as_ref());
+        let warnings = compiled.map(|c| rule::warnings(c, self.now.shown()));
+        let mut warnings = warnings.unwrap_or_default();
+        let planned = compiled.zip(status.next);
+        warnings.extend(
+            planned.and_then(|(rule, next)| long_retries(&row.spec, rule, next.nominal_at)),
+        );
+        let shown = schedule::Shown {
+            tenant: self.tenant,
+            queue: self.queue.clone(),
+            basic: is_basic,
+            open,
+            local: planned.map(|(rule, next)| rule.local(next.nominal_at)),
+            warnings,
+        };
+        schedule::schedule_out(row, status, shown)
+    }
+}
+
 impl Api {
-    /// A stored rule as its schedule is planned, ready to be asked.
+    /// A stored rule as its schedule is planned, ready to be asked. Prefer [`Api::compile`], which does not hold the state.
     ///
     /// # Errors
     /// `internal`: a stored rule compiles.
@@ -182,10 +226,33 @@ impl Api {
         &self,
         resident: &Resident,
         tenant: &TenantId,
+        rows: (&Schedule, &ScheduleStatus),
+    ) -> Result<Compiled, Error> {
+        self.compile_with(&resident.almanac, tenant, rows)
+    }
+
+    /// Compiles a stored rule. The caller must not hold the state.
+    ///
+    /// # Errors
+    /// As [`Api::compiled`].
+    pub fn compile(
+        &self,
+        call: &Call,
+        tenant: &TenantId,
+        rows: (&Schedule, &ScheduleStatus),
+    ) -> Result<Compiled, Error> {
+        let almanac = Arc::clone(&self.state(call).almanac);
+        self.compile_with(&almanac, tenant, rows)
+    }
+
+    fn compile_with(
+        &self,
+        almanac: &Almanac,
+        tenant: &TenantId,
         (row, status): (&Schedule, &ScheduleStatus),
     ) -> Result<Compiled, Error> {
         self.compiler
-            .stored(&resident.almanac, tenant, row, status.basis)
+            .stored(almanac, tenant, row, status.basis)
             .map_err(|why| {
                 let name = identity(tenant, &row.id);
                 let detail = format!("the stored rule of {name} does not compile: {why}");
@@ -193,50 +260,25 @@ impl Api {
             })
     }
 
-    /// Nominal times of a schedule that have passed, that nothing will run, and that are not written down yet.
+    /// Prepares to show a schedule. The caller must not hold the state.
     #[must_use]
-    pub fn lapsed(
+    pub fn view_schedule<'a>(
         &self,
-        resident: &Resident,
-        tenant: &TenantId,
-        (row, status): (&Schedule, &ScheduleStatus),
-        now: Timestamp,
-    ) -> Vec<SkipRecord> {
-        let compiled = self.compiled(resident, tenant, (row, status));
-        let lapsed =
-            compiled.map(|c| punctual_calendar::planner::lapsed(row, status, &c, now.shown()));
-        lapsed.unwrap_or_default()
-    }
-
-    /// A schedule, towards answers.
-    #[must_use]
-    pub fn show_schedule(
-        &self,
-        resident: &Resident,
-        tenant: &TenantId,
-        (row, status): (&Schedule, &ScheduleStatus),
-        open: wire::OpenCounts,
-        is_basic: bool,
-    ) -> wire::Schedule {
-        let compiled = self.compiled(resident, tenant, (row, status)).ok();
-        let local = |at: Timestamp| compiled.as_ref().map(|c| c.local(at));
-        let mut warnings = compiled
-            .as_ref()
-            .map(|c| rule::warnings(c, resident.applied.now.shown()))
-            .unwrap_or_default();
-        let planned = compiled.as_ref().zip(status.next);
-        warnings.extend(
-            planned.and_then(|(rule, next)| long_retries(&row.spec, rule, next.nominal_at)),
-        );
-        let shown = schedule::Shown {
+        call: &Call,
+        tenant: &'a TenantId,
+        (row, status): (&'a Schedule, &ScheduleStatus),
+    ) -> ScheduleView<'a> {
+        let state = self.state(call);
+        let (queue, now) = (lease::queue_name_of(&state, row.queue), state.applied.now);
+        let almanac = Arc::clone(&state.almanac);
+        drop(state);
+        ScheduleView {
             tenant,
-            queue: lease::queue_name_of(resident, row.queue),
-            basic: is_basic,
-            open,
-            local: status.next.and_then(|next| local(next.nominal_at)),
-            warnings,
-        };
-        schedule::schedule_out(row, status, shown)
+            row,
+            queue,
+            now,
+            rule: self.compile_with(&almanac, tenant, (row, status)).ok(),
+        }
     }
 
     /// Reads and shows one schedule; in a dry run with the occurrences that would come.
@@ -265,37 +307,38 @@ impl Api {
     ) -> Result<(wire::Schedule, Revision), Error> {
         let now = self.leader.now();
         let reader = self.state(call);
-        let (mut row, mut status) = schedule_rows(&reader, tenant, id)?;
-        if !call.rights.reaches_work_in(&reader, row.queue) {
+        let (current, mut status) = schedule_rows(&reader, tenant, id)?;
+        if !call.rights.reaches_work_in(&reader, current.queue) {
             return Err(Refusal::ScheduleNotFound.into());
         }
-        for record in self.lapsed(&reader, tenant, (&row, &status), now) {
+        let former = match written {
+            Some((generation, _)) if generation != current.generation => {
+                reader.former_schedule(&current, generation)?
+            }
+            _ => None,
+        };
+        let open = open_counts(&reader, current.tenant, &status)?;
+        drop(reader);
+        let mut view = self.view_schedule(call, tenant, (&current, &status));
+        for record in view.lapsed(&status, now) {
             let total = status.skipped.entry(record.reason).or_default();
             *total = total.saturating_add(record.count);
         }
-        if let Some((generation, revision)) = written {
-            if generation != row.generation
-                && let Some(former) = reader.former_schedule(&row, generation)?
-            {
-                row = former;
-            }
-            row.revision = revision;
+        if let Some(former) = &former {
+            view = self.view_schedule(call, tenant, (former, &status));
         }
-        let open = open_counts(&reader, row.tenant, &status)?;
-        let is_basic = !call.rights.sees_payloads();
-        let mut shown = self.show_schedule(&reader, tenant, (&row, &status), open, is_basic);
-        shown.revision = call.told(row.revision);
+        let row = view.row;
+        let revision = written.map_or(row.revision, |(_, revision)| revision);
+        let mut shown = view.show(&status, open, !call.rights.sees_payloads());
+        shown.revision = call.told(revision);
         shown.incarnation = call
             .told(Revision::new(row.incarnation, 0))
             .and(shown.incarnation);
-        if let Some(told) = shown.status.as_mut().filter(|_| call.rehearsal.is_some()) {
-            told.upcoming = upcoming(
-                status.next,
-                &self.compiled(&reader, tenant, (&row, &status))?,
-                UPCOMING,
-            );
+        let planned = view.rule.as_ref().filter(|_| call.rehearsal.is_some());
+        if let Some((told, rule)) = shown.status.as_mut().zip(planned) {
+            told.upcoming = upcoming(status.next, rule, UPCOMING);
         }
-        Ok((shown, row.revision))
+        Ok((shown, revision))
     }
 
     /// Reads and shows one execution.
@@ -329,23 +372,6 @@ impl Api {
         shown.execution_id = call.told_id(id).unwrap_or_default();
         let shown = call.rights.shown_execution(shown);
         Ok((shown, found.execution().revision))
-    }
-
-    /// Runs a longer read away from the async threads.
-    ///
-    /// # Errors
-    /// What `work` says; `stopping` when the runtime ends.
-    pub async fn long_read<T, F>(self: &Arc<Self>, work: F) -> Result<T, Error>
-    where
-        T: Send + 'static,
-        F: FnOnce(&Self) -> Result<T, Error> + Send + 'static,
-    {
-        let api = Arc::clone(self);
-        let read = move || Corrections::during(api.leader.corrections().as_ref(), || work(&api));
-        match blocking(self.runtime.as_ref(), read).await {
-            Some(result) => result,
-            None => Err(Error::new(Code::Stopping, "the node is stopping")),
-        }
     }
 }
 

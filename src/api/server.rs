@@ -23,20 +23,21 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Version, header};
 use axum::response::Response;
 use hyper::StatusCode;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::Api;
 use crate::dispatch::Origin;
 use crate::pages::Visit;
 use crate::problem::{Code, Error};
 use crate::reply::{Pieces, Reply};
+use crate::shares::{PerCaller, Pool, Slot};
 use crate::tls::Tls;
 use connections::{Connection, Connections, Exchange, Work};
 use deadline::Timed;
@@ -98,28 +99,37 @@ struct Shared {
     tls: Option<Arc<Tls>>,
     config: ServerConfig,
     connections: Arc<Connections>,
-    in_flight: Semaphore,
-    waiting: Semaphore,
-    reserved: Semaphore,
+    in_flight: Arc<Pool>,
+    waiting: Arc<Pool>,
+    reserved: Arc<Pool>,
+    /// Connections with a request in progress, which cannot be closed to make room for others.
+    busy: Arc<Pool>,
+    buffers: PerCaller,
 }
 
 impl Shared {
     /// A place for a request that is there.
-    fn place(&self, manner: Manner) -> Result<SemaphorePermit<'_>, Error> {
+    fn place(&self, manner: Manner, share: Option<&Arc<str>>) -> Result<Slot, Error> {
         let places = match manner.waits {
             true => &self.waiting,
             false => &self.in_flight,
         };
-        let place = places.try_acquire().or_else(|full| match manner.is_vital {
-            true => self.reserved.try_acquire(),
+        places.take(share).or_else(|full| match manner.is_vital {
+            true => self.reserved.take(share),
             false => Err(full),
-        });
-        place.map_err(|_| {
-            Error::new(
-                Code::TooManyRequests,
-                "this node has as many requests in hand as it may; try again shortly",
-            )
         })
+    }
+
+    /// Counts memory against a tenant's share, so that its large bodies and lists leave room for those of others.
+    async fn buffer(
+        &self,
+        share: Option<&Arc<str>>,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, Error> {
+        match share.filter(|_| bytes > reading::SMALL_BODY) {
+            Some(share) => self.buffers.take(share, bytes).await.map(Some),
+            None => Ok(None),
+        }
     }
 }
 
@@ -139,9 +149,11 @@ pub async fn serve(
     stop: impl Future<Output = ()> + Send,
 ) {
     let shared = Arc::new(Shared {
-        in_flight: Semaphore::new(api.config.in_flight_max),
-        waiting: Semaphore::new(api.config.waiting_max),
-        reserved: Semaphore::new(RESERVED),
+        in_flight: Pool::new("requests in progress", api.config.in_flight_max),
+        waiting: Pool::new("waiting requests", api.config.waiting_max),
+        reserved: Pool::new("extra health checks and lease reports", RESERVED),
+        busy: Pool::new("connections", config.connections_max),
+        buffers: PerCaller::new("large bodies and lists", &limits::TENANT_BUFFER_BYTES),
         connections: Arc::default(),
         config,
         tls,
@@ -340,13 +352,24 @@ async fn answer(
     let began = shared.api.runtime.clock().wall();
     let credential = reading::check(&shared.api, head)?;
     let manner = reading::manner(&shared.api, head);
+    let share = shared.api.share_of(credential);
+    let share = share.as_ref();
+    let bytes = match manner.lists {
+        true => LIST_BYTES,
+        false => reading::length(&body),
+    };
+    let _buffer = shared.buffer(share, bytes).await?;
     let body = reading::body(exchange, &mut body, shared.config.body).await?;
     let request = reading::request((head, credential), body, id, began)?;
     exchange.work(match manner.waits {
         true => Work::Waits,
         false => Work::Answers,
     });
-    let _place = shared.place(manner)?;
+    let _place = shared.place(manner, share)?;
+    // Requests over HTTP/2 share a connection.
+    let _connection = shared
+        .busy
+        .take_share(share.filter(|_| head.version < Version::HTTP_2))?;
     if manner.lists {
         if let Some(index) = manner.min_index {
             shared.api.reach(index).await?;

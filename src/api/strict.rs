@@ -83,9 +83,9 @@ impl Notes {
             _ => ("", &[][..]),
         };
         let detail = match known.is_empty() {
-            true => format!("there is no field {name:?} here"),
+            true => format!("unknown field {name:?}"),
             false => format!(
-                "there is no field {name:?} here; there is {}",
+                "unknown field {name:?}; the valid fields are {}",
                 known.join(", ")
             ),
         };
@@ -375,7 +375,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Members<'_, 'de, A> {
             };
             return self
                 .notes
-                .fail(&place, Err(A::Error::custom("is there twice")));
+                .fail(&place, Err(A::Error::custom("appears twice; remove one")));
         }
         let value = match &name {
             Text::Borrowed(text) => seed.deserialize(BorrowedStrDeserializer::new(text)),

@@ -37,6 +37,7 @@ mod forecast;
 mod heavy;
 mod history;
 mod http_calls;
+mod isolation;
 mod malformed;
 mod metrics;
 mod nodes;

@@ -151,6 +151,14 @@ bounds! {
     TENANT_HOLD_MS: 0 ..= 7_776_000_000 "ms", "Time before a deleted tenant's data is removed.";
     TENANTS_MAX: 0 ..= 10_000 "items", "Tenants of the cluster.";
     QUEUES_MAX: 0 ..= 10_000 "items", "Queues of the cluster.";
+    WORKERS: 0 ..= 50_000 "items", "Workers that the leader lists; each KiB of queues, kinds and labels counts as one more. When the list is full, the tenant with the most workers loses its oldest entry.";
+    TENANT_SHARE: 0 ..= 90 "percent", "How much one tenant may use of what other tenants leave free of a shared limit: queues, minted tokens, concurrency keys, throttles, brakes, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
+    TENANT_THREADS: 1 ..= 4 "items", "Threads of a node that work on the expensive requests of one tenant or token at a time, such as previews, schedule writes, lists, forecasts, plans and large bodies.";
+    TENANT_DRY_RUNS: 1 ..= 8 "items", "Dry runs of one tenant or token that a node runs at a time.";
+    TENANT_BUFFER_BYTES: 0 ..= 134_217_728 "bytes", "Memory of a node for the large request bodies and list pages of one tenant.";
+    TENANT_WRITES: 1 ..= 8_192 "items", "Items of one tenant that wait to be written at a time, or KiB of their request bodies if that is more. Lease reports have the same limit separately.";
+    TENANT_WAIT_MS: 0 ..= 5_000 "ms", "How long a request waits at `tenant_threads`, `tenant_dry_runs`, `tenant_buffer_bytes` or `tenant_writes` before it gets 429.";
+    REQUEST_COMPUTING_MS: 0 ..= 10_000 "ms", "Computing time after which a batch or plan rejects further rules that use `rrule` or `calendars`, and a forecast stops sampling.";
     PAUSED_KINDS_MAX: 0 ..= 1_000 "items", "Kinds that are paused at a time.";
     TOKENS_MAX: 0 ..= 10_000 "items", "Tokens of the cluster.";
     TOKENS_MINTED: 0 ..= 100 "items", "Tokens that one token has minted.";
@@ -202,6 +210,14 @@ bounds! {
     PREVIEW_COUNT: 1 ..= 1_000 "items", "Occurrences, or delays, of a preview.";
     CURSOR_BYTES: 0 ..= 4_096 "bytes", "A cursor.";
     CLOCK_ADVANCE_MS: 1 ..= 34_560_000_000 "ms", "One step of the development clock.";
+}
+
+/// How much of a shared `limit` one tenant may use while other tenants use `others`. It is at least 1 if anything is free.
+#[must_use]
+pub const fn tenant_share(limit: u64, others: u64) -> u64 {
+    let free = limit.saturating_sub(others);
+    let share = free.saturating_mul(TENANT_SHARE.max) / 100;
+    if share == 0 && free > 0 { 1 } else { share }
 }
 
 macro_rules! fields {

@@ -12,6 +12,7 @@ mod gates;
 mod holds;
 mod seats;
 mod settled;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +67,8 @@ enum Wake {
     Held(QueueNo, TenantNo, HeldBy),
 }
 
+pub use slots::SlotShares;
+
 /// What a claim asks of one queue.
 #[derive(Debug)]
 pub struct Want<'a> {
@@ -77,6 +80,8 @@ pub struct Want<'a> {
     pub bytes: u64,
     /// Nothing was picked for the claim yet: the first lease is given whatever its size.
     pub first: bool,
+    /// `None`: any tenant may use all slots of the worker.
+    pub shares: Option<SlotShares>,
 }
 
 #[derive(Debug, Default)]
@@ -186,6 +191,9 @@ impl Admission {
             match self.take_of(resident, now, (queue, tenant), want) {
                 Taken::Item(item) => {
                     self.count_pick(resident, now, &item);
+                    if let Some(shares) = &mut want.shares {
+                        shares.take(tenant);
+                    }
                     picked.push(item);
                 }
                 Taken::Held => {}
@@ -216,7 +224,12 @@ impl Admission {
     ) -> Taken {
         let mut taken = Taken::Nothing;
         let tenants = want.filter.tenants.as_ref();
-        if tenants.is_some_and(|tenants| !tenants.contains(&tenant)) {
+        if tenants.is_some_and(|tenants| !tenants.contains(&tenant))
+            || want
+                .shares
+                .as_ref()
+                .is_some_and(|shares| shares.is_used_up(tenant))
+        {
             return taken;
         }
         let (mut held, mut opens_at) = (None, None);

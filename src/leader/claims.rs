@@ -58,6 +58,8 @@ pub struct Waiter {
     pub granting: bool,
     /// It is answered as soon as nothing of it is under way.
     pub ending: bool,
+    /// The worker's slots in all, if each tenant gets only a share of them.
+    pub shared_slots: Option<u64>,
     filter_no: u32,
     waiting: bool,
 }
@@ -135,6 +137,7 @@ impl Claims {
             reporting: !new.reports.is_empty(),
             granting: false,
             ending: false,
+            shared_slots: None,
             filter_no,
             waiting: false,
         };
@@ -329,6 +332,8 @@ mod tests {
             id,
             claim: Claim {
                 tenants: None,
+                owner: None,
+                shares_slots: false,
                 worker: WorkerId::new(&format!("w{id}")).expect("a good name"),
                 request_id: Some(format!("r{id}")),
                 queues: queues.iter().map(|q| queue(q)).collect(),

@@ -12,6 +12,7 @@ mod reports;
 mod room;
 mod shown;
 mod sink;
+mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -33,8 +34,8 @@ use crate::office;
 use crate::proposer::Parcel;
 use crate::rules::Rules;
 use crate::waiters::FinalWaiters;
-use crate::workers::Workers;
-use crate::{Answer, Claim, Claimed, Figure, Reported, Unavailable, WorkerSeen};
+use crate::workers::{WorkerKey, Workers};
+use crate::{Answer, Claim, Claimed, Figure, Reported, Unavailable};
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo, WorkerId};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_base::time::corrections::Corrections;
@@ -295,14 +296,23 @@ impl Leader {
         call.finish().await
     }
 
-    /// Renewals and reports of one worker. Coalesced with others.
+    /// [`Leader::report_as`] for a worker without a token.
     pub async fn report(
         &self,
         worker: WorkerId,
         items: Vec<ReportItem>,
     ) -> Result<Reported, Unavailable> {
+        self.report_as((worker, None), items).await
+    }
+
+    /// Renewals and reports of one worker. Coalesced with others.
+    pub async fn report_as(
+        &self,
+        worker: WorkerKey,
+        items: Vec<ReportItem>,
+    ) -> Result<Reported, Unavailable> {
         let shared = &self.shared;
-        let parcels = self.pack_reports(&worker, items)?;
+        let parcels = self.pack_reports(&worker.0, items)?;
         let drain = shared.workers.lock().called(&worker, self.stamp());
         if parcels.is_empty() {
             return Ok(Reported {
@@ -345,34 +355,6 @@ impl Leader {
                 return Ok(false);
             }
         }
-    }
-
-    /// Workers seen, by id.
-    #[must_use]
-    pub fn workers(&self) -> Vec<WorkerSeen> {
-        let resident = self.shared.replica.resident();
-        self.shared.workers.lock().list(&resident)
-    }
-
-    /// Tells a worker to claim no more. `false`: not seen.
-    #[must_use]
-    pub fn drain_worker(&self, worker: &WorkerId) -> bool {
-        let seen = self.shared.workers.lock().drain(worker);
-        if seen {
-            let _not_in_office = self.shared.inbox.push(Message::Drain(worker.clone()));
-        }
-        seen
-    }
-
-    /// Ends a worker's polls and gives its leases back, no attempt spent. Answers how many.
-    pub async fn sign_off(&self, worker: WorkerId) -> Result<u32, Unavailable> {
-        self.shared.workers.lock().forget(&worker);
-        let (reply, receive) = oneshot::channel();
-        answer(
-            self.shared
-                .send(Message::SignOff { worker, reply }, receive),
-        )
-        .await
     }
 
     /// Now on the leader's replicated clock (what the next entry would be stamped), for remaining times and previews.

@@ -21,6 +21,7 @@ use crate::lines::page;
 use crate::proposer::Parcel;
 use crate::replanning::Pass;
 use crate::sweeps::Swept;
+use crate::workers::{LeaseScope, WorkerKey};
 use crate::{Answer, Reported, Unavailable};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
@@ -87,10 +88,12 @@ pub enum Message {
         reply: Reply<Option<Timestamp>>,
     },
     /// A worker was told to claim no more: its polls end.
-    Drain(WorkerId),
+    Drain(WorkerKey),
     /// A worker signs off.
     SignOff {
         worker: WorkerId,
+        /// The tenants and queues whose leases are released.
+        scope: LeaseScope,
         /// Where the count goes.
         reply: Reply<u32>,
     },

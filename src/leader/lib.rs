@@ -107,6 +107,8 @@ pub struct Answer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     pub worker: WorkerId,
+    /// The scope of the worker's token.
+    pub owner: workers::Owner,
     /// Id of the claim: a repeat within five minutes gets the same live leases.
     pub request_id: Option<String>,
     /// Queues, in order of preference; at most 32. None: every queue.
@@ -123,6 +125,8 @@ pub struct Claim {
     pub lease: Millis,
     /// Most leases that this worker may hold; `None`: no bound.
     pub slots: Option<u32>,
+    /// Each tenant gets only a share of this worker's slots.
+    pub shares_slots: bool,
     /// Handlers it has; `None`: all.
     pub kinds: Option<Vec<Kind>>,
     /// What it shows to `requires`.
@@ -131,6 +135,14 @@ pub struct Claim {
     pub start_confirmation: Option<Millis>,
     /// Applied first, in the same log entry as the grant when one follows at once.
     pub reports: Vec<ReportItem>,
+}
+
+impl Claim {
+    /// The worker that claims.
+    #[must_use]
+    pub fn worker_key(&self) -> workers::WorkerKey {
+        (self.worker.clone(), self.owner.clone())
+    }
 }
 
 /// The answer to a claim.
@@ -169,6 +181,8 @@ pub struct Reported {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerSeen {
     pub worker: WorkerId,
+    /// The scope of its token.
+    pub owner: workers::Owner,
     /// Queues of its last claim; none: every queue.
     pub queues: Vec<QueueId>,
     /// First call in this term of office.

@@ -115,6 +115,8 @@ async fn take(us: u64) {
 pub fn a_claim(worker: &WorkerId, name: &str, max: u32, wait: Millis) -> Claim {
     Claim {
         tenants: None,
+        owner: None,
+        shares_slots: false,
         worker: worker.clone(),
         request_id: None,
         queues: vec![QueueId::new(name).expect("a good name")],

@@ -1,145 +1,296 @@
-//! Workers seen in this term of office.
+//! Workers that this leader has seen: what they ask for, and whether they were told to stop.
 //!
-//! Purpose: who claims, from where, and who was told to stop. Volatile: a new leader has seen nobody yet. Callers:
-//! [`crate::Leader`]. Invariant: at most [`SEEN_MAX`] are remembered; the one not seen for longest goes.
+//! The list is in memory only, so a new leader starts with an empty one. Callers: [`crate::Leader`].
+//! Invariants:
+//! 1. Callers choose worker ids freely, so a worker is identified by its id and its [`Owner`]. Using another tenant's worker id
+//!    has no effect on that tenant's worker.
+//! 2. The list holds at most [`WORKERS`] entries. When it is full, the tenant with the most entries loses its oldest one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::lines::Filter;
 use crate::{Claim, WorkerSeen};
-use punctual_base::ids::{QueueId, WorkerId};
+use punctual_base::ids::{QueueId, QueueNo, TenantNo, WorkerId};
+use punctual_base::limits::WORKERS;
 use punctual_base::time::Timestamp;
-use punctual_state::resident::Resident;
+use punctual_model::lease::Lease;
 
-/// Workers remembered at most.
-pub const SEEN_MAX: usize = 50_000;
+/// An entry counts once more for every so many bytes of its queues, kinds and labels.
+const ENTRY_BYTES: usize = 1_024;
+/// Approximate memory of a name in a set, besides its text.
+const NAME_OVERHEAD: usize = 32;
 
-#[derive(Debug, Default)]
-struct Seen {
+/// The scope of the token that a worker uses. `None`: it uses no token, like a node's built-in worker.
+pub type Owner = Option<Arc<TokenScope>>;
+
+/// The tenants and queues that a token can access.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TokenScope {
+    /// The share of the worker list that it uses; `None` for tokens that can access all tenants.
+    pub share: Option<Arc<str>>,
+    /// Names and prefixes; `None`: all.
+    pub tenants: Option<Vec<String>>,
+    /// Names and prefixes; `None`: all.
+    pub queues: Option<Vec<String>>,
+}
+
+/// Identifies a worker.
+pub type WorkerKey = (WorkerId, Owner);
+
+/// Limits a sign-off to the leases that its caller can access. The default covers all leases.
+#[derive(Clone, Debug, Default)]
+pub struct LeaseScope {
+    /// `None`: all.
+    pub tenants: Option<BTreeSet<TenantNo>>,
+    /// `None`: all.
+    pub queues: Option<BTreeSet<QueueNo>>,
+}
+
+impl LeaseScope {
+    /// Whether a lease is in the scope.
+    #[must_use]
+    pub fn covers(&self, lease: &Lease) -> bool {
+        let (tenants, queues) = (self.tenants.as_ref(), self.queues.as_ref());
+        tenants.is_none_or(|all| all.contains(&lease.tenant))
+            && queues.is_none_or(|all| all.contains(&lease.queue))
+    }
+}
+
+/// What a worker's last claim asked for.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Asked {
     queues: Vec<QueueId>,
+    takes: Filter,
+}
+
+impl Asked {
+    fn weight(&self) -> usize {
+        let queues = self.queues.iter().map(|queue| queue.as_str().len());
+        let kinds = self.takes.kinds.iter().flatten();
+        let labels = self.takes.labels.iter();
+        let names = queues
+            .chain(kinds.map(|kind| kind.as_str().len()))
+            .chain(labels.map(|(name, value)| name.len() + value.len()));
+        1 + names.map(|bytes| bytes + NAME_OVERHEAD).sum::<usize>() / ENTRY_BYTES
+    }
+}
+
+/// One entry. It is cheap to clone, because the leader waits while the list is copied.
+#[derive(Clone, Debug)]
+pub struct Seen {
+    asked: Arc<Asked>,
     first_seen_at: Timestamp,
     last_seen_at: Timestamp,
     polling: u32,
     draining: bool,
-    takes: Filter,
+}
+
+impl Seen {
+    /// The public form, with `leased` still zero.
+    pub(crate) fn describe(&self, (worker, owner): WorkerKey) -> WorkerSeen {
+        WorkerSeen {
+            worker,
+            owner,
+            queues: self.asked.queues.clone(),
+            first_seen_at: self.first_seen_at,
+            last_seen_at: self.last_seen_at,
+            leased: 0,
+            polling: self.polling,
+            draining: self.draining,
+            takes: self.asked.takes.clone(),
+        }
+    }
+}
+
+/// The entries of one tenant.
+#[derive(Debug, Default)]
+struct Share {
+    weight: usize,
+    by_time: BTreeSet<(Timestamp, WorkerKey)>,
 }
 
 #[derive(Debug, Default)]
 pub struct Workers {
-    seen: BTreeMap<WorkerId, Seen>,
-    by_time: BTreeSet<(Timestamp, WorkerId)>,
+    seen: BTreeMap<WorkerKey, Seen>,
+    shares: BTreeMap<Option<Arc<str>>, Share>,
+    weight: usize,
+}
+
+fn share_of((_, owner): &WorkerKey) -> Option<Arc<str>> {
+    owner.as_ref().and_then(|scope| scope.share.clone())
 }
 
 impl Workers {
-    /// A worker called. Answers whether it was told to claim no more.
-    pub fn called(&mut self, worker: &WorkerId, now: Timestamp) -> bool {
-        if !self.seen.contains_key(worker)
-            && self.seen.len() >= SEEN_MAX
-            && let Some((_, oldest)) = self.by_time.pop_first()
-        {
-            self.seen.remove(&oldest);
-        }
-        let seen = self.seen.entry(worker.clone()).or_insert_with(|| Seen {
-            first_seen_at: now,
-            last_seen_at: Timestamp::MIN,
-            ..Seen::default()
-        });
-        let draining = seen.draining;
-        // Within a second the order of who was seen last does not matter.
-        if now.since(seen.last_seen_at).0 >= 1_000 || seen.last_seen_at == Timestamp::MIN {
-            self.by_time.remove(&(seen.last_seen_at, worker.clone()));
-            seen.last_seen_at = now;
-            self.by_time.insert((now, worker.clone()));
-        }
-        draining
+    /// Records a request from a worker. Returns whether the worker is draining.
+    pub fn called(&mut self, key: &WorkerKey, now: Timestamp) -> bool {
+        self.update(key, now, None, 0)
     }
 
-    /// A claim began: [`Workers::called`], and what it asked for.
+    /// Records the start of a claim and what it asks for. Returns whether the worker is draining.
     pub fn polls(&mut self, claim: &Claim, now: Timestamp) -> bool {
-        let draining = self.called(&claim.worker, now);
-        if let Some(seen) = self.seen.get_mut(&claim.worker) {
-            seen.polling = seen.polling.saturating_add(1);
-            if seen.queues != claim.queues {
-                seen.queues.clone_from(&claim.queues);
-            }
-            seen.takes = Filter::of(claim);
+        let asked = Asked {
+            queues: claim.queues.clone(),
+            takes: Filter::of(claim),
+        };
+        self.update(&claim.worker_key(), now, Some(asked), 1)
+    }
+
+    fn update(
+        &mut self,
+        key: &WorkerKey,
+        now: Timestamp,
+        asked: Option<Asked>,
+        polls: u32,
+    ) -> bool {
+        // Within a second the order of entries does not matter.
+        if let Some(seen) = self.seen.get_mut(key)
+            && now.since(seen.last_seen_at).0 < 1_000
+            && asked.as_ref().is_none_or(|asked| *asked == *seen.asked)
+        {
+            seen.polling = seen.polling.saturating_add(polls);
+            return seen.draining;
         }
+        let mut seen = self.remove(key).unwrap_or_else(|| Seen {
+            asked: Arc::default(),
+            first_seen_at: now,
+            last_seen_at: now,
+            polling: 0,
+            draining: false,
+        });
+        seen.asked = asked.map_or(seen.asked, Arc::new);
+        seen.last_seen_at = now;
+        seen.polling = seen.polling.saturating_add(polls);
+        let (weight, draining) = (seen.asked.weight(), seen.draining);
+        while self.weight + weight > WORKERS.longest() && self.evict() {}
+        let share = self.shares.entry(share_of(key)).or_default();
+        share.by_time.insert((now, key.clone()));
+        share.weight += weight;
+        self.weight += weight;
+        self.seen.insert(key.clone(), seen);
         draining
     }
 
-    /// A claim was answered or dropped.
-    pub fn polled(&mut self, worker: &WorkerId) {
-        if let Some(seen) = self.seen.get_mut(worker) {
+    /// Removes the oldest entry of the largest share. Returns `false` if the list is empty.
+    fn evict(&mut self) -> bool {
+        let largest = self.shares.values().max_by_key(|share| share.weight);
+        let oldest = largest.and_then(|share| share.by_time.first().cloned());
+        oldest.is_some_and(|(_, key)| self.remove(&key).is_some())
+    }
+
+    /// Removes a worker from the list.
+    pub fn remove(&mut self, key: &WorkerKey) -> Option<Seen> {
+        let seen = self.seen.remove(key)?;
+        let (name, weight) = (share_of(key), seen.asked.weight());
+        self.weight -= weight;
+        if let Some(share) = self.shares.get_mut(&name) {
+            share.weight -= weight;
+            share.by_time.remove(&(seen.last_seen_at, key.clone()));
+            if share.by_time.is_empty() {
+                self.shares.remove(&name);
+            }
+        }
+        Some(seen)
+    }
+
+    /// Records the end of a claim.
+    pub fn polled(&mut self, key: &WorkerKey) {
+        if let Some(seen) = self.seen.get_mut(key) {
             seen.polling = seen.polling.saturating_sub(1);
         }
     }
 
-    /// Tells a worker to claim no more. `false`: not seen.
-    pub fn drain(&mut self, worker: &WorkerId) -> bool {
-        self.seen
-            .get_mut(worker)
-            .map(|seen| seen.draining = true)
-            .is_some()
+    /// Tells a worker to stop claiming. Returns `false` if it is not in the list.
+    pub fn drain(&mut self, key: &WorkerKey) -> bool {
+        let seen = self.seen.get_mut(key);
+        seen.map(|seen| seen.draining = true).is_some()
     }
 
-    /// Whether a worker was told to claim no more.
+    /// Whether a worker was told to stop claiming.
     #[must_use]
-    pub fn is_draining(&self, worker: &WorkerId) -> bool {
-        self.seen.get(worker).is_some_and(|seen| seen.draining)
+    pub fn is_draining(&self, key: &WorkerKey) -> bool {
+        self.seen.get(key).is_some_and(|seen| seen.draining)
     }
 
-    /// Forgets a worker that signed off.
-    pub fn forget(&mut self, worker: &WorkerId) {
-        if let Some(seen) = self.seen.remove(worker) {
-            self.by_time.remove(&(seen.last_seen_at, worker.clone()));
-        }
-    }
-
-    /// Forgets everybody: a new term of office.
+    /// Empties the list.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// Everybody seen, by id, with what they hold.
+    fn named<'a>(&'a self, id: &'a WorkerId) -> impl Iterator<Item = (&'a WorkerKey, &'a Seen)> {
+        let from = self.seen.range((id.clone(), None)..);
+        from.take_while(move |((worker, _), _)| worker == id)
+    }
+
+    /// The workers with this id, or all workers, in order of their ids.
     #[must_use]
-    pub fn list(&self, resident: &Resident) -> Vec<WorkerSeen> {
-        let held = |worker: &WorkerId| resident.held.get(worker).map_or(0, BTreeSet::len);
-        let one = |(worker, seen): (&WorkerId, &Seen)| WorkerSeen {
-            worker: worker.clone(),
-            queues: seen.queues.clone(),
-            first_seen_at: seen.first_seen_at,
-            last_seen_at: seen.last_seen_at,
-            leased: u32::try_from(held(worker)).unwrap_or(u32::MAX),
-            polling: seen.polling,
-            draining: seen.draining,
-            takes: seen.takes.clone(),
-        };
-        self.seen.iter().map(one).collect()
+    pub fn list(&self, id: Option<&WorkerId>) -> Vec<(WorkerKey, Seen)> {
+        let copy = |(key, seen): (&WorkerKey, &Seen)| (key.clone(), seen.clone());
+        match id {
+            Some(id) => self.named(id).map(copy).collect(),
+            None => self.seen.iter().map(copy).collect(),
+        }
+    }
+
+    /// Tenants that run a worker of their own under this worker's id. Leases record only the id, so the leases of those
+    /// tenants must not use up this worker's slots.
+    #[must_use]
+    pub fn other_tenants(&self, (id, owner): &WorkerKey) -> BTreeSet<TenantNo> {
+        let mut tenants = BTreeSet::new();
+        for (_, seen) in self.named(id).filter(|((_, other), _)| other != owner) {
+            tenants.extend(seen.asked.takes.tenants.iter().flatten());
+        }
+        tenants
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::a_claim;
     use punctual_base::time::Millis;
 
-    fn id(n: usize) -> WorkerId {
-        WorkerId::new(&format!("w{n}")).expect("a good name")
+    fn key(tenant: &str, n: usize) -> WorkerKey {
+        let scope = TokenScope {
+            share: Some(tenant.into()),
+            tenants: Some(vec![tenant.to_owned()]),
+            queues: None,
+        };
+        let id = WorkerId::new(&format!("w{n}")).expect("a good name");
+        (id, Some(Arc::new(scope)))
+    }
+
+    fn at(n: usize) -> Timestamp {
+        Timestamp::EPOCH.plus(Millis(2_000 * n as u64))
     }
 
     #[test]
-    fn the_worker_not_seen_for_longest_is_forgotten() {
-        let mut workers = Workers::default();
-        for n in 0..SEEN_MAX {
-            let at = Timestamp::EPOCH.plus(Millis(2_000 * n as u64));
-            workers.called(&id(n), at);
+    fn a_full_list_drops_the_oldest_worker_of_the_largest_tenant() {
+        let (mut workers, most) = (Workers::default(), WORKERS.longest());
+        workers.called(&key("quiet", 0), at(0));
+        for n in 0..most - 1 {
+            workers.called(&key("noisy", n), at(n + 1));
         }
-        let late = Timestamp::EPOCH.plus(Millis(2_000 * SEEN_MAX as u64));
-        workers.called(&id(0), late);
-        workers.called(&id(SEEN_MAX), late);
-        assert_eq!(workers.seen.len(), SEEN_MAX);
-        assert!(workers.drain(&id(0)));
-        assert!(!workers.drain(&id(1)));
-        assert!(workers.is_draining(&id(0)));
+        workers.called(&key("noisy", 0), at(most));
+        workers.called(&key("noisy", most), at(most));
+        assert_eq!(workers.seen.len(), most);
+        assert!(!workers.drain(&key("noisy", 1)));
+        assert!(workers.drain(&key("noisy", 0)));
+        assert!(!workers.is_draining(&key("quiet", 0)));
+        assert!(workers.drain(&key("quiet", 0)));
+    }
+
+    #[test]
+    fn a_worker_with_many_labels_counts_as_several() {
+        let (mut workers, (id, owner)) = (Workers::default(), key("a", 0));
+        let claim = Claim {
+            owner,
+            labels: (0..32).map(|n| (n.to_string(), "x".repeat(255))).collect(),
+            ..a_claim(&id, "q", 1, Millis::ZERO)
+        };
+        workers.polls(&claim, at(0));
+        assert_eq!(workers.weight, 10);
+        assert!(workers.remove(&claim.worker_key()).is_some());
+        assert_eq!((workers.weight, workers.shares.len()), (0, 0));
     }
 }

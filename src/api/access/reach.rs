@@ -1,8 +1,9 @@
 //! What a caller reaches of things that no path names: leases, workers, audit records, what lists show.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::Rights;
+use super::{Right, Rights, is_subset};
 use crate::Api;
 use crate::call::Call;
 use crate::convert::audit::Parts;
@@ -11,6 +12,7 @@ use crate::reads::tenant_no;
 use crate::routes::Route;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantId, TenantNo, WorkerId};
 use punctual_leader::WorkerSeen;
+use punctual_leader::workers::{Owner, TokenScope};
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::lease::Lease;
@@ -59,8 +61,39 @@ impl Rights {
     /// worker, and without them the answer is `unknown` anyway.
     #[must_use]
     pub fn reaches_named(&self, resident: &Resident, item: &LeaseRef) -> bool {
-        let mut live = resident.leases_on(&item.execution);
-        self.is_whole() || live.all(|lease| self.reaches_lease(resident, lease))
+        // Another tenant may run an execution with the same id.
+        let live = resident.leases_on(&item.execution);
+        let mut meant = live.filter(|lease| lease.fencing_token == item.fencing_token);
+        self.is_whole() || meant.all(|lease| self.reaches_lease(resident, lease))
+    }
+
+    /// The owner of the workers that use this token.
+    #[must_use]
+    pub fn owner(&self) -> Owner {
+        let spec = &self.token.as_ref()?.spec;
+        Some(Arc::new(TokenScope {
+            share: self.share.clone(),
+            tenants: spec.tenants.clone(),
+            queues: spec.queues.clone(),
+        }))
+    }
+
+    /// A worker belongs to the tenants of its token. A node's built-in worker has no token and belongs to the whole cluster.
+    fn reaches_owner(&self, owner: &Owner) -> bool {
+        let own = self.token.as_ref().and_then(|t| t.spec.tenants.as_deref());
+        match owner {
+            Some(scope) => is_subset(scope.tenants.as_deref(), own),
+            None => own.is_none() && self.may(Right::Read),
+        }
+    }
+
+    fn reaches_queues_of(&self, seen: &WorkerSeen) -> bool {
+        if !seen.queues.is_empty() {
+            let mut queues = seen.queues.iter();
+            return queues.all(|queue| self.reaches_queue(queue.as_str()));
+        }
+        let own = self.token.as_ref().and_then(|t| t.spec.queues.as_deref());
+        is_subset(seen.owner.as_ref().and_then(|o| o.queues.as_deref()), own)
     }
 
     /// Whether an audit record is shown.
@@ -175,24 +208,13 @@ impl Api {
         })
     }
 
-    /// Whether everything that a worker holds, and every queue that it asks, is reached.
+    /// The workers that the caller can see and stop, with this id or with any, in order of their ids.
     #[must_use]
-    pub fn reaches_worker(&self, rights: &Rights, worker: &WorkerId) -> bool {
-        if rights.is_whole() {
-            return true;
-        }
-        let seen = self.leader.workers();
-        let mut seen = seen.iter().filter(|seen| seen.worker == *worker);
-        let reaches_queues = |seen: &WorkerSeen| match seen.queues.is_empty() {
-            true => rights.reaches_all_queues(),
-            false => seen
-                .queues
-                .iter()
-                .all(|queue| rights.reaches_queue(queue.as_str())),
-        };
-        let resident = self.replica.resident();
-        let held = resident.held.get(worker).into_iter().flatten();
-        let mut leases = held.filter_map(|key| resident.leases.get(key));
-        seen.all(reaches_queues) && leases.all(|lease| rights.reaches_lease(&resident, lease))
+    pub fn workers_of(&self, rights: &Rights, id: Option<&WorkerId>) -> Vec<WorkerSeen> {
+        let mut found = self
+            .leader
+            .find_workers(id, |owner| rights.reaches_owner(owner));
+        found.retain(|seen| rights.reaches_queues_of(seen));
+        found
     }
 }

@@ -155,7 +155,10 @@ impl Api {
         commands: Vec<Envelope>,
     ) -> Result<Vec<Result<Done, Refusal>>, Error> {
         let answers = match &call.rehearsal {
-            None => self.leader.submit(commands).await?,
+            None => {
+                let _paced = self.shares.writes.pace(call, commands.len()).await?;
+                self.leader.submit(commands).await?
+            }
             Some(copy) => {
                 let needs = commands
                     .iter()

@@ -99,7 +99,7 @@ impl Api {
         for _ in 0..ROUNDS {
             let (_, present) = self.present(call, &tenant, &id)?;
             let (row, status) = present.ok_or(Refusal::ScheduleNotFound)?;
-            let compiled = self.compiled(&self.state(call), &tenant, (&row, &status))?;
+            let compiled = self.compile(call, &tenant, (&row, &status))?;
             let decision = match status.state {
                 ScheduleState::Paused(_) => {
                     planner::plan_resume(&status, &compiled, self.leader.now().shown(), catch_up)

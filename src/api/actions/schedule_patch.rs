@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::body;
 use crate::problem::{Code, Error};
 use punctual_wire as wire;
+use punctual_wire::http_call::KIND;
 
 /// Members of a schedule that are objects with fixed fields. (Labels and the like hold the caller's own names.)
 const OBJECTS: &[&str] = &[
@@ -55,4 +56,82 @@ impl Patch {
         }
         Ok(body)
     }
+
+    /// Like [`Patch::onto`], for a token that may not read payloads. It must not get them delivered to a URL of its choice.
+    ///
+    /// # Errors
+    /// `forbidden`, and those of [`Patch::onto`].
+    pub fn onto_hidden(&self, schedule: &wire::Schedule) -> Result<wire::Schedule, Error> {
+        let merged = self.onto(schedule).map_err(without_payload_text)?;
+        // What the patch says by itself. Whatever else is in `merged` comes from hidden text.
+        let own = self.onto(&wire::Schedule {
+            payload: None,
+            http: None,
+            notify: None,
+            ..schedule.clone()
+        })?;
+        let has_url = |call: Option<&wire::HttpCall>| call.is_some_and(|call| call.url.is_some());
+        let is_http = |schedule: &wire::Schedule| schedule.kind.as_deref() == Some(KIND);
+        let becomes_http = schedule.http.is_none()
+            && is_http(&merged)
+            && (!is_http(schedule) || merged.requires != schedule.requires);
+        let keeps_job = sent(merged.http.as_ref()) != sent(own.http.as_ref())
+            || payload(&merged) != payload(&own)
+            || has_url(merged.http.as_ref()) && !has_url(own.http.as_ref());
+        let keeps_notify = sent(notify_call(&merged)) != sent(notify_call(&own));
+        let fix = if keeps_job && (has_url(own.http.as_ref()) || becomes_http) {
+            "send the stored payload, headers or body to another URL"
+        } else if has_url(notify_call(&own)) && (keeps_notify || keeps_job) {
+            // A notification quotes the job's error, which often quotes its payload.
+            "send the stored notification headers, or the errors of a hidden job, to another URL"
+        } else {
+            return Ok(merged);
+        };
+        let detail = format!(
+            "this token cannot read payloads, so it cannot {fix}; replace the whole schedule with PUT, or use a token \
+             created with --payloads"
+        );
+        Err(Error::new(Code::Forbidden, detail))
+    }
+}
+
+fn payload(schedule: &wire::Schedule) -> Option<&str> {
+    let payload = schedule.payload.as_ref().filter(|json| !json.is_null());
+    payload.map(wire::Json::text)
+}
+
+fn notify_call(schedule: &wire::Schedule) -> Option<&wire::HttpCall> {
+    schedule.notify.as_ref()?.http.as_ref()
+}
+
+/// The parts of an HTTP request that its receiver gets to see.
+fn sent(call: Option<&wire::HttpCall>) -> wire::HttpCall {
+    let call = call.cloned().unwrap_or_default();
+    wire::HttpCall {
+        headers: call.headers.filter(|headers| !headers.is_empty()),
+        body: call.body,
+        sign: call.sign,
+        ..wire::HttpCall::default()
+    }
+}
+
+/// Removes the member names and values of a payload from an error.
+#[must_use]
+pub fn without_payload_text(error: Error) -> Error {
+    let is_inside = |field: &wire::FieldError| field.pointer.starts_with("/payload");
+    if !error
+        .errors
+        .iter()
+        .any(|field| is_inside(field) && field.code != "too_large")
+    {
+        return error;
+    }
+    let mut fields = error.errors;
+    fields.retain(|field| !is_inside(field));
+    fields.push(wire::FieldError {
+        pointer: "/payload".into(),
+        code: "invalid".into(),
+        detail: "is not valid after this change; the details are hidden because this token cannot read payloads".into(),
+    });
+    Error::fields(fields)
 }

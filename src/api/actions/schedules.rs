@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::schedule_patch::Patch;
+use crate::actions::schedule_patch::{Patch, without_payload_text};
 use crate::actions::{Done, Purpose, ROUNDS};
 use crate::call::Call;
 use crate::convert::rule::RuleContext;
@@ -133,15 +133,12 @@ impl Api {
             Body::Whole(body) => wire::Schedule::clone(body),
             Body::Patched(patch) => {
                 let (row, status) = present.as_ref().ok_or(Refusal::ScheduleNotFound)?;
-                let resident = self.state(call);
-                let open = total_open(status);
-                patch.onto(&self.show_schedule(
-                    &resident,
-                    &put.tenant,
-                    (row, status),
-                    open,
-                    false,
-                ))?
+                let view = self.view_schedule(call, &put.tenant, (row, status));
+                let stored = view.show(status, total_open(status), false);
+                match call.rights.sees_payloads() {
+                    true => patch.onto(&stored)?,
+                    false => patch.onto_hidden(&stored)?,
+                }
             }
         };
         let almanac = Arc::clone(&self.state(call).almanac);
@@ -151,7 +148,11 @@ impl Api {
             body,
             present.as_ref(),
             now,
-        )?;
+        );
+        let definition = definition.map_err(|error| match put.body {
+            Body::Patched(_) if !call.rights.sees_payloads() => without_payload_text(error),
+            _ => error,
+        })?;
         let basis = almanac.basis(no, &definition.spec.rule);
         call.reaches_queue(&definition.queue)?;
         if let Some(notify) = &definition.spec.template.notify {
@@ -228,7 +229,7 @@ impl Api {
                         next: status.next,
                     }
                 } else {
-                    let former = self.compiled(&self.state(call), &put.tenant, (row, status))?;
+                    let former = self.compile(call, &put.tenant, (row, status))?;
                     let remains = planner::remains(status, &former, now);
                     (dropped, kept) = (remains.skipped, remains.kept);
                     planner::plan_put(Some(status), &definition.spec, &definition.compiled, now)
@@ -276,7 +277,7 @@ impl Api {
             .next
             .filter(|next| put.drops_pending && next.due_at <= now);
         let Some(first) = due else { return Ok(None) };
-        let former = self.compiled(&self.state(call), &put.tenant, (row, status))?;
+        let former = self.compile(call, &put.tenant, (row, status))?;
         let end = now.plus(Millis(1));
         let count = former.count(first.nominal_at, end, DROPPED_COUNT_MAX);
         let last = former

@@ -17,7 +17,7 @@ fn wrong_types_unknown_fields_and_bad_durations_name_their_place() {
         (
             r#"{"rule":{"crn":"* * * * *"}}"#,
             "/rule/crn",
-            "there is no field \"crn\"",
+            "unknown field \"crn\"",
         ),
         (
             r#"{"retry":{"max_backoff":"1x"}}"#,

@@ -83,6 +83,18 @@ pub(super) fn converted<W: DeserializeOwned, T>(
     issues.finish().map(|()| made)
 }
 
+/// A parsed `spec` takes up to 100 times the memory of its text, so the length is checked first. The exact limit applies to the
+/// canonical form, which has no whitespace or defaults.
+fn parsed(spec: &wire::Json) -> Result<Value, Error> {
+    let (mut issues, length) = (Issues::default(), spec.text().len());
+    if length > 8 * limits::SPEC_BYTES.longest() {
+        issues.length(&At::Root, length, &limits::SPEC_BYTES);
+    }
+    issues.finish()?;
+    spec.parse()
+        .map_err(|why| wrong("", "invalid", why.to_string()))
+}
+
 pub(super) fn value(shown: &impl Serialize) -> Result<Value, Error> {
     serde_json::to_value(shown).map_err(|error| unwritable(&error))
 }
@@ -202,14 +214,10 @@ impl Checker {
             return None;
         }
         let name = ResourceName::new(kind, &manifest.name);
-        let spec = manifest
-            .spec
-            .parse::<Value>()
-            .map_err(|why| wrong("", "invalid", why.to_string()))
-            .and_then(|spec| match foreign {
-                Some(_) => self.job(&spec),
-                None => self.canonical(&name, &spec),
-            });
+        let spec = parsed(&manifest.spec).and_then(|spec| match foreign {
+            Some(_) => self.job(&spec),
+            None => self.canonical(&name, &spec),
+        });
         let state = DesiredState {
             spec: spec
                 .map_err(|error| note_below(issues, &at.key("spec").pointer(), error))

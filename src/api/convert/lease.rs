@@ -73,6 +73,8 @@ pub fn claim(
         request_id: wire.request_id,
         queues,
         tenants: None,
+        owner: None,
+        shares_slots: false,
         max: max.unwrap_or(defaults::CLAIM_LEASES),
         max_bytes: max_bytes.unwrap_or(defaults::CLAIM_BYTES),
         wait: Millis(wait.unwrap_or(defaults::CLAIM_WAIT_MS)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::issues::{At, Issues};
+use crate::offload::is_out_of_time;
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::date::CivilDate;
 use punctual_base::time::{Millis, Timestamp};
@@ -65,6 +66,12 @@ pub fn rule(
     );
     spec.roll = wire.roll;
     if before && !issues.is_empty() {
+        return None;
+    }
+    if (matches!(spec.when, When::Rrule(_)) || !spec.calendars.is_empty()) && is_out_of_time() {
+        let detail = "was not checked, because the request has used up its computing time (request_computing_ms in \
+                      /v1/limits); send fewer schedules in one request";
+        issues.add(at, "too_long", detail);
         return None;
     }
     match Compiled::with_calendars(&spec, context.zones, context.identity, context.calendars) {

@@ -121,14 +121,20 @@ impl Sight<'_> {
         })
     }
 
-    /// Names the executions whose leases use the concurrency key of another one.
+    /// Names the executions whose leases fill a limit. Only those that the caller can read in the same tenant are named.
     fn name_holders(&self, gate: &mut wire::ExplainedGate, subject: Subject<'_>) {
-        let uses_key = |lease: &&Lease| {
-            Some(lease.tenant) == subject.tenant && lease.concurrency_key.as_deref() == subject.key
+        let is_one_of = |gates: &[Gate]| gates.iter().any(|one| gate.gate == one.as_str());
+        let of_key = is_one_of(Gate::OF_SLOTS);
+        let of_queue = is_one_of(&[Gate::QueueLimit, Gate::QueueThrottle]);
+        let fills_it = |lease: &&Lease| {
+            Some(lease.tenant) == subject.tenant
+                && (!of_key || lease.concurrency_key.as_deref() == subject.key)
+                && (!of_queue || Some(lease.queue) == subject.queue)
+                && self.rights.reaches_work_in(&self.reader, lease.queue)
         };
         let used = gate.used.and_then(|used| usize::try_from(used).ok());
         let shown = used.unwrap_or_default().min(BLOCKERS_SHOWN);
-        let holders = self.reader.leases.values().filter(uses_key).take(shown);
+        let holders = self.reader.leases.values().filter(fills_it).take(shown);
         gate.blockers = holders.map(|lease| lease.execution.to_string()).collect();
         if let Some(detail) = gate.detail.as_mut().filter(|_| !gate.blockers.is_empty()) {
             detail.push_str(", by ");
@@ -243,10 +249,7 @@ pub(crate) fn explain_execution(
         Found::Open(execution, None) => execution,
     };
     let mut gates = sight.gates_of(execution)?;
-    let full = |gate: &&mut wire::ExplainedGate| {
-        gate.used.is_some() && Gate::OF_SLOTS.iter().any(|one| gate.gate == one.as_str())
-    };
-    if let Some(gate) = gates.iter_mut().find(full) {
+    for gate in gates.iter_mut().filter(|gate| gate.used.is_some()) {
         sight.name_holders(gate, Subject::of(execution));
     }
     let note = sight.outranked(execution)?;

@@ -161,6 +161,7 @@ mod tests {
         let kind = |text: &&str| Kind::new(text).unwrap();
         WorkerSeen {
             worker: WorkerId::new(name).unwrap(),
+            owner: None,
             queues: vec![QueueId::new("q").unwrap()],
             first_seen_at: NOW,
             last_seen_at: NOW,

@@ -142,6 +142,7 @@ async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             let _unread = sender.send_timeout(Ok(last.into()), UNREAD).await;
         }
     };
+    let task = crate::offload::Caller::current().pays_for(task);
     let _ends_by_itself = api.runtime.spawn("events", Box::pin(task));
     Ok(Reply::pieces(STREAM, Pieces::new(None, source))
         .with("cache-control", "no-store")

@@ -1,8 +1,7 @@
 //! The forecast: how many occurrences become due in each of the coming minutes.
 //!
-//! Invariants:
-//! 1. Schedules are read in the order of a hash of their names, so wherever a bound ends the reading, those read are a fair sample.
-//! 2. A node computes one forecast at a time.
+//! Invariant: schedules are read in the order of a hash of their names, so wherever a limit ends the reading, those read are a
+//! fair sample.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -12,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::Api;
 use crate::call::Call;
 use crate::convert::lease::queue_name_of;
+use crate::offload::is_out_of_time;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
@@ -45,11 +45,7 @@ pub(super) fn route() -> Route {
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let turn = api.locks.hold("forecast".to_owned()).await;
-    let found = api.long_read(move |api| {
-        let _turn = turn;
-        forecast(api, &call)
-    });
+    let found = api.long_read(move |api| forecast(api, &call));
     Reply::json(200, &found.await?)
 }
 
@@ -71,7 +67,7 @@ fn forecast(api: &Api, call: &Call) -> Result<wire::Forecast, Error> {
     let deadline = clock.monotonic().0 + limits::COMPUTING_MS.max;
     let (mut examined, mut busiest) = (0, Vec::new());
     for (_, tenant, id) in &names {
-        if examined >= SAMPLE_MIN && clock.monotonic().0 > deadline {
+        if examined >= SAMPLE_MIN && clock.monotonic().0 > deadline || is_out_of_time() {
             break;
         }
         examined += 1;
@@ -199,9 +195,10 @@ impl Load {
         else {
             return Ok(None);
         };
-        let rule = api.compiled(&reader, &owner.id, (&row, &status))?;
-        let tenant = owner.id.to_string();
+        let tenant = owner.id.clone();
         drop(reader);
+        let rule = api.compile(call, &tenant, (&row, &status))?;
+        let tenant = tenant.to_string();
         let occurrences = self.add(&rule, &status, first, row.spec.rule.max_occurrences);
         Ok((occurrences > 0).then(|| wire::ForecastSchedule {
             tenant,

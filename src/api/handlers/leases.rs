@@ -1,6 +1,7 @@
 //! The worker's calls, and an operator's revoke.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::Api;
 use crate::access::Right;
@@ -17,6 +18,11 @@ use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportIte
 use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
 use punctual_wire as wire;
 use punctual_wire::limits;
+
+/// How long the reports inside a claim count against `tenant_writes` at most.
+const REPORTS_WRITTEN: Duration = Duration::from_millis(250);
+/// A response with more payload bytes than this is encoded off the serving threads.
+const LARGE_PAYLOADS: usize = 512 * 1024;
 
 #[must_use]
 pub fn routes() -> Vec<Route> {
@@ -142,7 +148,11 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         let detail = "the token reaches some queues; name them instead of \"*\"";
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
+    claim.owner = call.rights.owner();
     claim.tenants = call.rights.tenants_of(&api.replica.resident());
+    let (label, value) = wire::http_call::LABEL;
+    claim.shares_slots =
+        claim.tenants.is_none() && claim.labels.get(label).is_some_and(|shown| shown == value);
     let items: Vec<LeaseRef> = claim.reports.iter().map(|r| r.lease.clone()).collect();
     let heard = heard(&api, &call, &mut claim.reports);
     if call.rehearsal.is_some() {
@@ -158,10 +168,29 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
             },
         );
     }
-    let mut claimed = api.leader.claim(claim).await?;
+    let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
+    let mut claiming = std::pin::pin!(api.leader.claim(claim));
+    // The reports are written first. The rest of a long poll must not count against the tenant.
+    let early = match paced {
+        Some(_paced) => tokio::time::timeout(REPORTS_WRITTEN, &mut claiming)
+            .await
+            .ok(),
+        None => None,
+    };
+    let mut claimed = match early {
+        Some(claimed) => claimed?,
+        None => claiming.await?,
+    };
     claimed.reports = woven(&heard, claimed.reports);
-    let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
-    Reply::json(200, &answer)
+    let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
+    let reply = move |api: &Api| {
+        let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
+        Reply::json(200, &answer)
+    };
+    match bytes > LARGE_PAYLOADS {
+        true => api.long_read(reply).await,
+        false => reply(&api),
+    }
 }
 
 async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -244,9 +273,11 @@ async fn said(
             Box::pin(api.rehearse_reports(call, worker.clone(), std::mem::take(&mut items))).await?
         }
     };
+    let worker = (worker, call.rights.owner());
+    let _paced = api.shares.reports.pace(call, items.len()).await?;
     let calls = items
         .chunks(ITEMS_MAX)
-        .map(|chunk| api.leader.report(worker.clone(), chunk.to_vec()));
+        .map(|chunk| api.leader.report_as(worker.clone(), chunk.to_vec()));
     let (mut drain, mut index) = (false, 0);
     for reported in futures::future::join_all(calls).await {
         let reported = reported?;

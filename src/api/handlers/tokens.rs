@@ -3,21 +3,22 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::access::{Right, Rights, covers, hash, new_secret, unauthenticated};
+use crate::access::{Credential, Right, Rights, hash, is_subset, new_secret, unauthenticated};
 use crate::actions::Purpose;
 use crate::call::Call;
 use crate::cursor::ListQuery;
 use crate::defaults;
 use crate::handlers::page_of;
 use crate::issues::{At, Issues};
+use crate::locks::Held;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Handler, Route, handler};
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, Token, TokenSecret, TokenSpec};
-use punctual_model::command::Expect;
 use punctual_model::command::admin::{AdminCommand, PutToken, RevokeToken};
+use punctual_model::command::{Command, Expect};
 use punctual_wire as wire;
 use punctual_wire::limits;
 
@@ -55,7 +56,7 @@ pub fn routes() -> Vec<Route> {
             "/v1/tokens/{token}:rotate",
             "rotateToken",
             handler!(rotate),
-            "Gives a token another secret; the former one holds for a while.",
+            "Replaces a token's secret. The old secret, and the tokens minted with it, expire after `keep_old`.",
         ))
         .may_take::<wire::RotateToken>()
         .refuses(none),
@@ -196,36 +197,41 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                       if that one sees them";
         return Err(Error::new(Code::Forbidden, detail));
     }
-    spec.expires_at = spec.expires_at.into_iter().chain(given.expires_at).min();
+    // The parent may have been rotated while this request waited.
+    let _no_rotation = hold_children(&api, &parent.id).await;
+    api.still_admits(&call)?;
+    let ends = [
+        spec.expires_at,
+        given.expires_at,
+        secret_end(&api, &call, &parent.id)?,
+    ];
+    spec.expires_at = ends.into_iter().flatten().min();
     spec.parent = Some(parent.id.clone());
     write(&api, &call, name, spec, Expect::Absent).await
 }
 
+/// Keeps minting from a token and its rotation apart, so that a rotation sees every token that the old secret minted.
+async fn hold_children(api: &Api, parent: &TokenId) -> Held {
+    api.locks.hold(format!("children {parent}")).await
+}
+
+/// When the caller's secret ends, if a rotation has replaced it.
+fn secret_end(api: &Api, call: &Call, token: &TokenId) -> Result<Option<Timestamp>, Error> {
+    let secrets = find(api, call, token.as_str())?.spec.secrets;
+    let is_used = |secret: &&TokenSecret| call.request.credential == Credential::Token(secret.hash);
+    Ok(secrets.iter().find(is_used).and_then(|secret| secret.until))
+}
+
 /// Whether `child` allows nothing that `parent` does not.
 fn is_within(child: &TokenSpec, parent: &TokenSpec) -> bool {
-    let names = |child: &Option<Vec<String>>, parent: &Option<Vec<String>>| match (child, parent) {
-        (_, None) => true,
-        (None, Some(_)) => false,
-        (Some(child), Some(parent)) => child
-            .iter()
-            .all(|name| parent.iter().any(|wanted| is_covered(wanted, name))),
-    };
     let is_admin = parent.roles.contains(&Role::Admin);
     child
         .roles
         .iter()
         .all(|role| is_admin || parent.roles.contains(role))
-        && names(&child.tenants, &parent.tenants)
-        && names(&child.queues, &parent.queues)
+        && is_subset(child.tenants.as_deref(), parent.tenants.as_deref())
+        && is_subset(child.queues.as_deref(), parent.queues.as_deref())
         && (parent.sees_payloads || !child.sees_payloads)
-}
-
-/// Whether everything that `name` covers is covered by `wanted`.
-fn is_covered(wanted: &str, name: &str) -> bool {
-    match name.strip_suffix('*') {
-        Some(prefix) => wanted.ends_with('*') && covers(wanted, prefix),
-        None => covers(wanted, name),
-    }
 }
 
 async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -237,15 +243,50 @@ async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .unwrap_or(wire::Span(Millis(defaults::OLD_SECRET_MS)));
     let keep = issues.span(&root.key("keep_old"), keep, &limits::TOKEN_OVERLAP_MS);
     issues.finish()?;
+    let id = find(&api, &call, call.part("token"))?.id;
+    let _no_minting = hold_children(&api, &id).await;
     let now = api.leader.now();
-    let row = find(&api, &call, call.part("token"))?;
+    let row = find(&api, &call, id.as_str())?;
     let mut spec = row.spec;
     spec.secrets.truncate(1);
     for old in &mut spec.secrets {
         old.until = Some(now.plus(keep));
     }
     spec.secrets.retain(|_| keep > Millis::ZERO);
-    write(&api, &call, row.id, spec, Expect::Revision(row.revision)).await
+    let reply = write(&api, &call, row.id, spec, Expect::Revision(row.revision)).await?;
+    end_children(&api, &call, &id, now.plus(keep)).await?;
+    Ok(reply)
+}
+
+/// Makes the tokens that `parent` has minted expire with its old secret: whoever has a leaked secret may have minted some.
+async fn end_children(
+    api: &Arc<Api>,
+    call: &Call,
+    parent: &TokenId,
+    end: Timestamp,
+) -> Result<(), Error> {
+    let purpose = Purpose::unkeyed(call.reason(None)?);
+    let outlives = |row: &&Token| row.spec.parent.as_ref() == Some(parent) && row.holds(end);
+    let shorten = |row: &Token| {
+        let put = PutToken {
+            token: row.id.clone(),
+            spec: TokenSpec {
+                expires_at: Some(end),
+                ..row.spec.clone()
+            },
+            expect: Expect::Present,
+        };
+        api.envelope(call, &purpose, Command::Admin(AdminCommand::PutToken(put)))
+    };
+    let commands = api
+        .state(call)
+        .tokens
+        .values()
+        .filter(outlives)
+        .map(shorten)
+        .collect();
+    // A refusal means that the token has ended in the meantime.
+    api.carry_all(call, commands).await.map(drop)
 }
 
 /// Draws a secret, stores its hash, and tells it.

@@ -1,6 +1,5 @@
 //! Calls about workers.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::Api;
@@ -14,6 +13,7 @@ use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::WorkerId;
 use punctual_leader::WorkerSeen;
+use punctual_leader::workers::LeaseScope;
 use punctual_wire as wire;
 
 #[must_use]
@@ -55,7 +55,8 @@ pub fn routes() -> Vec<Route> {
         .asks_leader()
         .needs(Right::SignOff)
         .narrows()
-        .gives::<wire::SignedOff>(200, "How many leases were given back."),
+        .gives::<wire::SignedOff>(200, "How many leases were released.")
+        .refuses(&[Code::WorkerNotFound]),
     ]
 }
 
@@ -85,46 +86,75 @@ fn worker(call: &Call) -> Result<WorkerId, Error> {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let mut seen = api.leader.workers();
-    seen.retain(|seen| api.reaches_worker(&call.rights, &seen.worker));
-    seen.sort_by(|a, b| a.worker.cmp(&b.worker));
-    let all = seen.iter().map(|w| (w.worker.as_str(), shown(w)));
-    page_of(&query, all)
+    let seen = api.workers_of(&call.rights, None);
+    // Tenants may use the same worker id, and a cursor needs distinct names.
+    let namesakes = seen.chunk_by(|a, b| a.worker == b.worker);
+    let all = namesakes.flat_map(|same| same.iter().enumerate());
+    let named = |(n, seen): (usize, &WorkerSeen)| match n {
+        0 => (seen.worker.to_string(), shown(seen)),
+        _ => (format!("{}\0{n:05}", seen.worker), shown(seen)),
+    };
+    page_of(&query, all.map(named))
+}
+
+fn not_found(worker: &WorkerId) -> Error {
+    let detail = format!(
+        "the current leader has seen no worker {worker} that this token can access; list workers with GET /v1/workers"
+    );
+    Error::new(Code::WorkerNotFound, detail)
+}
+
+/// The workers with this id that the caller may stop. Only operators may stop a node's built-in worker.
+fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<WorkerSeen> {
+    let mut found = api.workers_of(&call.rights, Some(worker));
+    found.retain(|seen| seen.owner.is_some() || call.rights.may(Right::Operate));
+    // A worker that stops itself must not stop the workers of tenants that use the same id.
+    let own = call.rights.owner();
+    if found.iter().any(|seen| seen.owner == own) {
+        found.retain(|seen| seen.owner == own);
+    }
+    found
 }
 
 async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let worker = worker(&call)?;
-    let not_seen = || {
-        let detail = format!("worker {worker} has not called since the leader took office");
-        Error::new(Code::WorkerNotFound, detail)
-    };
-    let drains = || call.rehearsal.is_some() || api.leader.drain_worker(&worker);
-    if !api.reaches_worker(&call.rights, &worker) || !drains() {
-        return Err(not_seen());
+    let mut found = stoppable(&api, &call, &worker);
+    if call.rehearsal.is_none() {
+        found.retain(|seen| {
+            api.leader
+                .drain_worker(&(worker.clone(), seen.owner.clone()))
+        });
     }
-    let seen = api.leader.workers();
-    let found = seen.iter().find(|w| w.worker == worker);
-    Reply::json(
-        200,
-        &wire::Worker {
-            draining: true,
-            ..shown(found.ok_or_else(not_seen)?)
-        },
-    )
+    let seen = found.first().ok_or_else(|| not_found(&worker))?;
+    let drained = wire::Worker {
+        draining: true,
+        ..shown(seen)
+    };
+    Reply::json(200, &drained)
 }
 
 async fn sign_off(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let worker = worker(&call)?;
-    if !api.reaches_worker(&call.rights, &worker) {
-        let detail = format!("worker {worker} has not called since the leader took office");
-        return Err(Error::new(Code::WorkerNotFound, detail));
+    let found = stoppable(&api, &call, &worker);
+    // A worker that this leader has not seen may still hold leases from the previous one.
+    if found.is_empty() && !api.leader.find_workers(Some(&worker), |_| true).is_empty() {
+        return Err(not_found(&worker));
     }
+    let (scope, held) = {
+        let reader = api.state(&call);
+        let scope = LeaseScope {
+            tenants: call.rights.tenants_of(&reader),
+            queues: call.rights.queues_of(&reader),
+        };
+        let keys = reader.held.get(&worker).into_iter().flatten();
+        let leases = keys.filter_map(|key| reader.leases.get(key));
+        let held = leases.filter(|lease| scope.covers(lease)).count();
+        (scope, held)
+    };
+    let owners = found.into_iter().map(|seen| seen.owner).collect();
     let released = match call.rehearsal {
-        None => api.leader.sign_off(worker.clone()).await?,
-        Some(_) => {
-            let held = api.state(&call).held.get(&worker).map_or(0, BTreeSet::len);
-            u32::try_from(held).unwrap_or(u32::MAX)
-        }
+        None => api.leader.sign_off(worker.clone(), owners, scope).await?,
+        Some(_) => u32::try_from(held).unwrap_or(u32::MAX),
     };
     let answer = wire::SignedOff {
         worker_id: worker.to_string(),

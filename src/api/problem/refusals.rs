@@ -9,7 +9,10 @@ use punctual_model::execution::ExecutionState;
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         let (code, detail) = match refusal {
-            Refusal::NotInOffice => (Code::NoLeader, "leadership changed; nothing was done"),
+            Refusal::NotInOffice => (
+                Code::NoLeader,
+                "the leader changed and nothing was written; retry the request",
+            ),
             Refusal::Control(refusal) => return refusal.into(),
             Refusal::Superseded => return contended(),
             Refusal::RevisionMismatch { current } => return changed(current),
@@ -38,38 +41,41 @@ impl From<Refusal> for Error {
             Refusal::ExecutionNotFound => (Code::ExecutionNotFound, "the execution does not exist"),
             Refusal::IdConflict => (
                 Code::IdConflict,
-                "the execution_id belongs to another execution with other content",
+                "an execution with this execution_id already exists and has different content; choose another id",
             ),
             Refusal::IdempotencyConflict => (
                 Code::IdempotencyConflict,
-                "the Idempotency-Key was used with another body; use a new key for a new request",
+                "the Idempotency-Key was already used with a different body; use a new key for a new request",
             ),
             Refusal::QueueNotAllowed => (
                 Code::QueueNotAllowed,
-                "the tenant is not among the queue's allowed_tenants",
+                "the tenant is not in the queue's allowed_tenants; add it there or use another queue",
             ),
             Refusal::NotFinal => (
                 Code::NotFinal,
-                "the execution is not final; cancel it first",
+                "the execution has not finished; cancel it first",
             ),
             Refusal::ScheduleCompleted => (
                 Code::ScheduleCompleted,
                 "the schedule is completed; give it a new rule with PUT",
             ),
-            Refusal::Protected => (Code::Protected, "\"default\" always exists"),
+            Refusal::Protected => (
+                Code::Protected,
+                "the tenant and the queue named \"default\" are built in and cannot be deleted",
+            ),
             Refusal::NotDeadLettered { state } => return not_dead(state),
             Refusal::AlreadyFinal { state } => return already_final(state),
             Refusal::OperationNotFound => (
                 Code::OperationNotFound,
-                "there is no such operation; ended ones are kept for 30 days",
+                "the operation does not exist; finished operations are kept for 30 days",
             ),
             Refusal::OperationEnded => (
                 Code::OperationEnded,
-                "the operation has ended; begin another one",
+                "the operation has already ended; start a new one",
             ),
             Refusal::Leased => (
                 Code::ExecutionLeased,
-                "a worker has it; cancel it, or wait until this attempt has ended",
+                "a worker is running the execution; cancel it, or wait for the attempt to end",
             ),
         };
         Self::new(code, detail)
@@ -79,49 +85,57 @@ impl From<Refusal> for Error {
 fn exists(revision: Revision) -> Error {
     Error {
         current_revision: Some(revision),
-        ..Error::new(Code::AlreadyExists, "it exists already")
+        ..Error::new(
+            Code::AlreadyExists,
+            "an object with this name already exists; choose another name",
+        )
     }
 }
 
 fn unknown_dependency(id: &ExecutionId) -> Error {
-    let why = "of \"after\" does not exist, or is no longer kept; submit it first";
+    let why =
+        "is listed in \"after\" but does not exist or has passed its retention; submit it first";
     blocked(Code::DependencyNotFound, id, why)
 }
 
 fn overlaps(blocker: &ExecutionId) -> Error {
-    let detail = "is open, and the schedule's overlap policy lets nothing run beside it; a trigger may say \
+    let detail = "has not finished, and the schedule's overlap policy forbids concurrent runs; to run anyway, trigger with \
         \"overlap\": \"allow\"";
     blocked(Code::Overlap, blocker, detail)
 }
 
 fn unmet(id: &ExecutionId) -> Error {
-    let why = "of \"after\" has not ended as run_if asks; wait for it, or replay it first";
+    let why = "is listed in \"after\" but did not end as run_if requires; wait for it, or replay it first";
     blocked(Code::DependencyUnmet, id, why)
 }
 
 fn not_dead(state: ExecutionState) -> Error {
     let state = state.as_str();
-    let detail = format!("it is {state}; only dead letters are replayed or discarded");
+    let detail =
+        format!("the execution is {state}; only dead letters can be replayed or discarded");
     Error::new(Code::NotDeadLettered, detail)
 }
 
 fn already_final(state: ExecutionState) -> Error {
     let detail = match state {
-        ExecutionState::DeadLettered => "it is dead-lettered; replay it to run it again",
-        _ => "it has ended; submit new work",
+        ExecutionState::DeadLettered => "the execution is dead-lettered; replay it to run it again",
+        _ => "the execution has already finished; submit a new one",
     };
     Error::new(Code::AlreadyFinal, detail)
 }
 
 fn contended() -> Error {
-    let detail = "others kept changing the object while this request was planned; nothing was done";
+    let detail =
+        "other requests kept changing the object, so nothing was changed; retry the request";
     Error::new(Code::Contended, detail).after(Millis::secs(1))
 }
 
 fn changed(current: Revision) -> Error {
     let detail = match current.is_none() {
-        true => "it does not exist".to_owned(),
-        false => format!("its revision is \"{current}\" now; read it again and decide"),
+        true => "the object does not exist".to_owned(),
+        false => format!(
+            "the object has changed and its revision is now \"{current}\"; read it again and retry"
+        ),
     };
     Error {
         current_revision: Some(current),
@@ -144,15 +158,16 @@ fn deleting(operation: OperationId) -> Error {
 
 fn queue_in_use(open: u64) -> Error {
     let detail = match open {
-        0 => "a schedule names the queue".to_owned(),
-        n => format!("the queue holds {n} open executions"),
+        0 => "the queue is used by a schedule; move or delete the schedule first".to_owned(),
+        n => format!("the queue has {n} open executions; wait for them to finish, or cancel them"),
     };
     Error::new(Code::QueueInUse, detail)
 }
 
 fn calendar_in_use(schedules: u64) -> Error {
-    let detail =
-        format!("schedules name the calendar ({schedules}); remove it from their rules first");
+    let detail = format!(
+        "the calendar is used by schedules ({schedules}); remove it from their rules first"
+    );
     Error::new(Code::CalendarInUse, detail)
 }
 

@@ -20,7 +20,7 @@ use punctual_base::time::Timestamp;
 use punctual_wire::limits;
 
 /// Bodies up to this length never wait for room, so that claims and renewals go on beside large uploads.
-const SMALL_BODY: usize = 64 * 1024;
+pub(super) const SMALL_BODY: usize = 64 * 1024;
 /// So many bytes earn a body more time.
 const PACE: usize = 1 << 20;
 
@@ -210,6 +210,12 @@ fn too_large(length: u64) -> Error {
             format!("the body may have {max} bytes at most; send less at a time"),
         )
     }
+}
+
+/// The declared length of a body. Without one, it counts as a megabyte: most chunked bodies are small.
+pub(super) fn length(body: &Body) -> usize {
+    let declared = axum::body::HttpBody::size_hint(body).exact();
+    declared.map_or(PACE, punctual_base::width::to_usize)
 }
 
 /// Reads the body. `patience`: for its first megabyte, and for each that follows.

@@ -96,6 +96,7 @@ impl Bench {
     fn pick_at(&mut self, at: Timestamp, max: usize, bytes: u64) -> Vec<ReadyItem> {
         let filter = Filter::default();
         let mut want = Want {
+            shares: None,
             filter: &filter,
             max,
             bytes,

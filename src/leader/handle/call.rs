@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 
 use crate::handle::Shared;
 use crate::inbox::{LeaseName, Message};
+use crate::workers::WorkerKey;
 use crate::{Claim, Claimed, Unavailable};
-use punctual_base::ids::WorkerId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::outcome::Granted;
 use punctual_model::execution::StoredPayload;
@@ -18,7 +18,7 @@ use punctual_store::{Family, keys};
 pub(super) struct ClaimCall {
     shared: Arc<Shared>,
     pub(super) id: u64,
-    worker: WorkerId,
+    worker: WorkerKey,
     receive: Option<oneshot::Receiver<Result<Claimed, Unavailable>>>,
 }
 
@@ -32,7 +32,7 @@ impl ClaimCall {
         let call = Self {
             shared: Arc::clone(shared),
             id: shared.next_claim.fetch_add(1, Ordering::Relaxed),
-            worker: claim.worker.clone(),
+            worker: claim.worker_key(),
             receive: Some(receive),
         };
         shared.workers.lock().polls(claim, now);
@@ -104,7 +104,7 @@ impl Drop for ClaimCall {
                     (lease.tenant, lease.execution.clone(), lease.fencing_token)
                 };
                 Message::Undelivered {
-                    worker: self.worker.clone(),
+                    worker: self.worker.0.clone(),
                     leases: claimed.leases.iter().map(name).collect(),
                 }
             }

@@ -11,6 +11,7 @@ use crate::office::{Ended, GroupReply, Office, Origin};
 use crate::proposer::{Parcel, Queued};
 use crate::sweeps::Swept;
 use crate::wheel::tick_for;
+use crate::workers::LeaseScope;
 use crate::{Answer, inbox::Reply};
 use punctual_base::ids::WorkerId;
 use punctual_base::record;
@@ -147,7 +148,11 @@ impl Office {
     /// A worker with a bound on slots may take more now: its queues are served again.
     fn look_again_for(&mut self, resident: &Resident, worker: &WorkerId) {
         for id in self.claims.of_worker(worker) {
-            let Some(waiter) = self.claims.get(id).filter(|w| w.claim.slots.is_some()) else {
+            let Some(waiter) = self
+                .claims
+                .get(id)
+                .filter(|w| w.claim.slots.is_some() || w.shared_slots.is_some())
+            else {
                 continue;
             };
             self.dirty.extend(self.queues_of(resident, &waiter.claim));
@@ -186,7 +191,11 @@ impl Office {
             } => self.firing.settle((tenant, schedule), reply),
             Message::CatchUp { until, reply } => self.catching_up.push((until, reply)),
             Message::Drain(worker) => self.end_polls(&worker),
-            Message::SignOff { worker, reply } => self.sign_off(&worker, reply),
+            Message::SignOff {
+                worker,
+                scope,
+                reply,
+            } => self.sign_off(&worker, &scope, reply),
             Message::DuePage(page) => self.take_due_page(page),
             Message::LinePages(reading, pages) => self.take_line_pages(reading, pages),
             Message::Parked(found) => self.take_parked(found),
@@ -268,13 +277,15 @@ impl Office {
         items.chunks(ITEMS_MAX).map(revoke).collect()
     }
 
-    fn sign_off(&mut self, worker: &WorkerId, reply: Reply<u32>) {
-        self.end_polls(worker);
+    fn sign_off(&mut self, worker: &WorkerId, scope: &LeaseScope, reply: Reply<u32>) {
         let names: Vec<LeaseName> = {
             let resident = self.shared.replica.resident();
             let held = resident.held.get(worker).into_iter().flatten();
             let name = |key| {
-                let lease = resident.leases.get(key)?;
+                let lease = resident
+                    .leases
+                    .get(key)
+                    .filter(|lease| scope.covers(lease))?;
                 Some((lease.tenant, lease.execution.clone(), lease.fencing_token))
             };
             held.filter_map(name).collect()

@@ -7,13 +7,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Claim;
-use crate::admission::Want;
+use crate::admission::{SlotShares, Want};
 use crate::claims::{NewClaim, Waiter};
 use crate::inbox::{LeaseName, LinePage, Message};
 use crate::lines::page;
 use crate::office::{GroupReply, Office, Origin, no_leases};
+use crate::workers::WorkerKey;
 use punctual_base::fault::Fault;
-use punctual_base::ids::{ExecutionId, QueueNo, WorkerId};
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::Millis;
 use punctual_base::width;
 use punctual_model::command::Command;
@@ -53,7 +54,7 @@ impl Office {
             return drop(new.reply.send(Err(self.shared.not_leader())));
         }
         let id = new.id;
-        let worker = new.claim.worker.clone();
+        let worker = new.claim.worker_key();
         if let Some(earlier) = self.claims.repeated_by(&new.claim) {
             if self.claims.get(earlier).is_some_and(|w| w.granting) {
                 // It gets the same leases, once they are granted.
@@ -62,7 +63,11 @@ impl Office {
             }
             self.finish(earlier, Vec::new(), false);
         }
+        let shared_slots = self.shared_slots(&new);
         let reports = self.claims.admit(new);
+        if let Some(waiter) = self.claims.get_mut(id) {
+            waiter.shared_slots = shared_slots;
+        }
         let reporting = !reports.is_empty();
         if reporting {
             let group = self.new_group(reports.len(), GroupReply::Claim(id));
@@ -75,6 +80,15 @@ impl Office {
             return;
         }
         self.grant_or_wait(id, reporting);
+    }
+
+    /// The slots of a worker that shares them among tenants: those that it uses, and the free ones that it claims for.
+    fn shared_slots(&self, new: &NewClaim) -> Option<u64> {
+        let claim = Some(&new.claim).filter(|claim| claim.shares_slots)?;
+        let resident = self.shared.replica.resident();
+        let held = resident.held.get(&claim.worker).map_or(0, BTreeSet::len);
+        let used = held.saturating_sub(new.over.len());
+        (resident.tenants.len() > 1).then(|| width::to_u64(used) + u64::from(claim.max))
     }
 
     /// Grants a claim what there is. With nothing it waits as long as it would, and one that would not until what is being
@@ -215,6 +229,9 @@ impl Office {
             max,
             bytes: max_bytes.min(ANSWER_BYTES),
             first: true,
+            shares: waiter
+                .shared_slots
+                .map(|slots| SlotShares::of(resident, &waiter.claim.worker, slots)),
         };
         let mut items = Vec::new();
         for queue in queues {
@@ -224,7 +241,8 @@ impl Office {
             }
         }
         if items.is_empty() {
-            return Tried::Nothing;
+            // Another worker with the same filter may have a slot for a tenant that has used up its share of this one.
+            return want.shares.map_or(Tried::Nothing, |_| Tried::NoSlot);
         }
         self.claims.leave(id);
         self.turns = self.turns.wrapping_add(1);
@@ -297,9 +315,33 @@ impl Office {
             false => 0,
         };
         let slots = width::to_usize(slots.into());
-        let taken = held.saturating_sub(over) + width::to_usize(granting.into());
+        let mut taken = held.saturating_sub(over) + width::to_usize(granting.into());
+        if taken + max > slots {
+            taken = taken.saturating_sub(self.held_by_others(resident, claim));
+        }
         let free = slots.saturating_sub(taken).min(max);
         (free > 0).then_some(free)
+    }
+
+    /// Leases under a claim's worker id that belong to another tenant's worker with the same id.
+    fn held_by_others(&self, resident: &Resident, claim: &Claim) -> usize {
+        let others = match claim.tenants {
+            Some(_) => BTreeSet::new(),
+            None => self
+                .shared
+                .workers
+                .lock()
+                .other_tenants(&claim.worker_key()),
+        };
+        if claim.tenants.is_none() && others.is_empty() {
+            return 0;
+        }
+        let is_foreign = |tenant: &TenantNo| match &claim.tenants {
+            Some(own) => !own.contains(tenant),
+            None => others.contains(tenant),
+        };
+        let held = resident.held.get(&claim.worker).into_iter().flatten();
+        held.filter(|(_, tenant)| is_foreign(tenant)).count()
     }
 
     /// Answers a claim without new work as soon as nothing of it is under way; with the leases of an earlier claim
@@ -345,7 +387,8 @@ impl Office {
         };
         let worker = waiter.claim.worker.clone();
         let took_office_at = self.shared.replica.resident().cluster.took_office_at;
-        let drain = self.shared.workers.lock().is_draining(&worker);
+        let key = waiter.claim.worker_key();
+        let drain = self.shared.workers.lock().is_draining(&key);
         let is_short = waiter.claim.wait == Millis::ZERO && leases.is_empty();
         let poll_after = if is_short { POLL_AFTER } else { Millis::ZERO };
         let mut claimed = no_leases(self.now, drain, poll_after);
@@ -382,9 +425,11 @@ impl Office {
     }
 
     /// Ends the polls of a worker that is told to claim no more.
-    pub(super) fn end_polls(&mut self, worker: &WorkerId) {
+    pub(super) fn end_polls(&mut self, (worker, owner): &WorkerKey) {
         for id in self.claims.of_worker(worker) {
-            self.finish_when_reported(id);
+            if self.claims.get(id).is_some_and(|w| w.claim.owner == *owner) {
+                self.finish_when_reported(id);
+            }
         }
     }
 

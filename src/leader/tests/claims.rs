@@ -4,6 +4,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::testing::START;
+use crate::workers::LeaseScope;
 use punctual_model::command::admin::{AdminCommand, PutKey, PutQueue};
 use punctual_model::command::leases::{
     ExpireItem, LeaseCommand, LeaseRef, RevokeCause, RevokeLeases,
@@ -313,7 +314,7 @@ async fn a_worker_that_is_drained_or_signs_off_gets_no_more() {
         .claim(a_claim(&name, "work", 2, Millis::secs(1)))
         .await;
     assert_eq!(claimed.expect("an answer").leases.len(), 2);
-    assert!(leader.drain_worker(&name));
+    assert!(leader.drain_worker(&(name.clone(), None)));
     let claimed = leader
         .claim(a_claim(&name, "work", 2, Millis::secs(9)))
         .await;
@@ -321,7 +322,8 @@ async fn a_worker_that_is_drained_or_signs_off_gets_no_more() {
     assert!(claimed.drain && claimed.leases.is_empty());
     let seen = leader.workers();
     assert_eq!((seen.len(), seen[0].leased, seen[0].draining), (1, 2, true));
-    assert_eq!(leader.sign_off(name).await, Ok(2));
+    let signed_off = leader.sign_off(name, vec![None], LeaseScope::default());
+    assert_eq!(signed_off.await, Ok(2));
     assert!(cluster.replica().resident().leases.is_empty());
     assert!(leader.workers().is_empty());
 }

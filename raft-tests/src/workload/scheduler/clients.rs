@@ -418,6 +418,8 @@ impl Client {
             calls += 1;
             let claim = Claim {
                 tenants: None,
+                owner: None,
+                shares_slots: false,
                 worker: worker.clone(),
                 request_id: Some(format!("{number}-{calls}")),
                 queues: vec![queue()],

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::Api;
@@ -14,6 +13,7 @@ use crate::access::Rights;
 use crate::call::Call;
 use crate::convert::audit::{OBJECTS, event_out, parts_of};
 use crate::problem::{Code, Error};
+use crate::shares::Slot;
 use punctual_base::time::corrections::Corrections;
 use punctual_base::width;
 use punctual_model::command::outcome::Refusal;
@@ -90,7 +90,7 @@ pub(super) struct Consumer {
     position: FeedPosition,
     /// The last page reached the end of the feed.
     is_at_end: bool,
-    _place: OwnedSemaphorePermit,
+    _place: Slot,
 }
 
 impl Consumer {
@@ -107,12 +107,7 @@ impl Consumer {
                 Error::parameter(pointer, detail)
             })?,
         };
-        let place = Arc::clone(&api.consumers)
-            .try_acquire_owned()
-            .map_err(|_| {
-                let detail = "this node serves as many consumers of the feed as it may";
-                Error::new(Code::TooManyRequests, detail)
-            })?;
+        let place = api.shares.consumers.take(call.rights.share.as_ref())?;
         Ok(Self {
             filter: Arc::new(Filter::of(&call)?),
             size: Size::of(width::to_usize(page_size)),

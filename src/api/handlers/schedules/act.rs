@@ -139,7 +139,8 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
         let reader = api.state(&call);
         let (row, status) = schedule_rows(&reader, &tenant, &id)?;
         wanted.selection.queue = reader.queue_name(row.queue).map(ToString::to_string);
-        api.compiled(&reader, &tenant, (&row, &status))?
+        drop(reader);
+        api.compile(&call, &tenant, (&row, &status))?
     };
     let most = &limits::BACKFILL_TIMES;
     let found = api.long_read(move |_| Ok(count_times(&rule, range, most.max)));

@@ -84,10 +84,9 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let start = query.position.as_deref();
         let beginning = query.filter("prefix").unwrap_or_default();
         let found = listing.schedules((no, beginning), start, query.size(), keep)?;
-        let resident = api.replica.resident();
         let items = found.items.iter().map(|(row, status)| {
-            let open = total_open(status);
-            api.show_schedule(&resident, &tenant, (row, status), open, !query.is_full)
+            let view = api.view_schedule(&call, &tenant, (row, status));
+            view.show(status, total_open(status), !query.is_full)
         });
         Ok(wire::Page {
             items: items.collect(),
@@ -105,8 +104,10 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let reached = call.rights.tenants_of(&reader);
         let is_reached = |no| reached.as_ref().is_none_or(|tenants| tenants.contains(&no));
         let entries = reader.upcoming(reader.now(), count, is_reached)?;
+        drop(reader);
         let mut occurrences = Vec::with_capacity(entries.len());
         for entry in entries {
+            let reader = api.replica.read();
             let id = ScheduleId::new(&entry.id).ok();
             let row = id
                 .map(|id| reader.schedule(entry.tenant, &id))
@@ -118,11 +119,13 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             if !call.rights.reaches_work_in(&reader, row.queue) {
                 continue;
             }
-            let open = total_open(&status);
-            let shown = api.show_schedule(&reader, &owner.id, (&row, &status), open, true);
+            let tenant = owner.id.clone();
+            drop(reader);
+            let view = api.view_schedule(&call, &tenant, (&row, &status));
+            let shown = view.show(&status, total_open(&status), true);
             occurrences.extend(shown.status.and_then(|status| status.next).map(|next| {
                 wire::Upcoming {
-                    tenant: owner.id.to_string(),
+                    tenant: tenant.to_string(),
                     schedule_id: entry.id,
                     queue: shown.queue.unwrap_or_default(),
                     next,
@@ -165,20 +168,11 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let count = count.unwrap_or(u64::from(defaults::OCCURRENCES));
     let count = width::to_usize(count);
     let tenant = call.tenant()?;
-    let (compiled, zones, row, status, now) = {
-        let reader = api.replica.read();
-        let (row, status) = schedule_rows(&reader, &tenant, &call.schedule()?)?;
-        let compiled = api.compiled(&reader, &tenant, (&row, &status))?;
-        (
-            compiled,
-            api.compiler.zones(&reader.almanac),
-            row,
-            status,
-            reader.now(),
-        )
-    };
+    let (row, status) = schedule_rows(&api.replica.read(), &tenant, &call.schedule()?)?;
+    let compiled = api.compile(&call, &tenant, (&row, &status))?;
+    let zones = api.compiler.zones(&api.replica.resident().almanac);
     // A paused schedule shows what it would do if it were resumed now.
-    let now = now.max(api.leader.now()).shown();
+    let now = api.leader.now().shown();
     let next = match status.state {
         ScheduleState::Active => status.next,
         _ => punctual_calendar::planner::follow(&compiled, status.cursor.max(now)).next,
@@ -219,7 +213,8 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     let page = api.long_read(move |api| {
         let (row, status) = schedule_rows(&api.replica.read(), &name, &id)?;
         let now = api.leader.now();
-        let lapsed = api.lapsed(&api.replica.resident(), &name, (&row, &status), now);
+        let view = api.view_schedule(&call, &name, (&row, &status));
+        let lapsed = view.lapsed(&status, now);
         let tenant = row.tenant;
         let listing = Listing::of(&api.replica);
         let position = query.position.as_deref().and_then(|p| p.split_first());

@@ -6,6 +6,8 @@ use serde_json::json;
 use tokio::net::TcpSocket;
 
 use super::*;
+use crate::shares::{PerCaller, Pool};
+use punctual_wire::limits;
 
 const EXECUTIONS: &str = "/v1/tenants/default/executions";
 
@@ -222,9 +224,11 @@ async fn health_and_renewals_are_answered_when_all_places_are_taken() {
         tls: None,
         config: ServerConfig::default(),
         connections: std::sync::Arc::default(),
-        in_flight: tokio::sync::Semaphore::new(0),
-        waiting: tokio::sync::Semaphore::new(0),
-        reserved: tokio::sync::Semaphore::new(1),
+        in_flight: Pool::new("requests", 0),
+        waiting: Pool::new("requests", 0),
+        reserved: Pool::new("requests", 1),
+        busy: Pool::new("connections", 1),
+        buffers: PerCaller::new("bodies", &limits::TENANT_BUFFER_BYTES),
     };
     for (method, path, is_answered) in [
         ("GET", "/healthz", true),
@@ -235,6 +239,48 @@ async fn health_and_renewals_are_answered_when_all_places_are_taken() {
         let head = axum::extract::Request::builder().method(method).uri(path);
         let (head, ()) = head.body(()).unwrap().into_parts();
         let manner = reading::manner(&node.api, &head);
-        assert_eq!(shared.place(manner).is_ok(), is_answered, "{path}");
+        assert_eq!(shared.place(manner, None).is_ok(), is_answered, "{path}");
     }
+}
+
+#[tokio::test]
+async fn waiting_claims_of_one_tenant_leave_connections_for_others() {
+    let node = Node::with_login(Login::Required);
+    let root = format!("Bearer {}", node.first_token().await);
+    let token = json!({"token": "t", "roles": ["worker"], "tenants": ["default"]}).to_string();
+    let made = node
+        .ask_with("POST", "/v1/tokens", &token, &[("authorization", &root)])
+        .await;
+    let config = ServerConfig {
+        connections_max: 10,
+        ..ServerConfig::default()
+    };
+    let running = running(&node, config).await;
+    let body = json!({"worker_id": "w", "queues": ["q"], "wait_ms": 60_000}).to_string();
+    let claim = format!(
+        "POST /v1/leases:claim HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {}\r\nContent-Length: {}\r\n\
+         Connection: close\r\n\r\n{body}",
+        made.body["secret"].as_str().unwrap(),
+        body.len()
+    );
+    let mut waiting = Vec::new();
+    for _ in 0..9 {
+        waiting.push(connect(&running, &claim).await);
+    }
+    while node
+        .api
+        .leader
+        .workers()
+        .iter()
+        .all(|seen| seen.polling < 9)
+    {
+        tokio::task::yield_now().await;
+    }
+    let rejected = raw(&running, &claim).await;
+    assert!(
+        rejected.starts_with("HTTP/1.1 429") && rejected.contains("tenant_share"),
+        "{rejected}"
+    );
+    let other = get("/v1/queues", &format!("Authorization: {root}\r\n"));
+    assert!(raw(&running, &other).await.starts_with("HTTP/1.1 200"));
 }

@@ -1,0 +1,208 @@
+//! Runs expensive request handling off the serving threads, with a limit for each caller.
+//!
+//! The serving threads also run the leader, so a request that computes there delays every tenant's schedules.
+//! Callers: `dispatch` wraps whole handlers; handlers use [`Api::long_read`] for single steps.
+//! Invariants:
+//! 1. A thread counts against its caller only while it computes, never while its request waits for the log or a lock.
+//! 2. A request is rejected for lack of a thread only before it has changed anything.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::task::Poll;
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::Api;
+use crate::access::Right;
+use crate::call::Call;
+use crate::problem::{Code, Error};
+use crate::routes::Route;
+use punctual_base::rt::blocking;
+use punctual_base::time::corrections::Corrections;
+use punctual_base::time::{Clock, Millis};
+use punctual_wire::limits;
+
+/// Threads for all callers together. The leader reads the store on the same thread pool, so this stays well below its size.
+pub(crate) const THREADS: usize = 64;
+/// Longer bodies take a while to parse.
+const LONG_BODY: usize = 64 * 1024;
+/// The same for a token that is limited to some tenants, whose requests compete with those of other tenants.
+const LONG_TENANT_BODY: usize = 8 * 1024;
+
+tokio::task_local! {
+    /// Who pays for the [`Api::long_read`]s of this task.
+    static CALLER: Caller;
+}
+
+thread_local! {
+    /// Set while this thread computes for a request: a clock, and when the request has used up its computing time.
+    static DEADLINE: RefCell<Option<(Arc<dyn Clock>, Millis)>> = const { RefCell::new(None) };
+}
+
+/// Whose threads a request uses.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller {
+    pub(crate) name: String,
+    /// It changes nothing, so it may be rejected at any step.
+    only_reads: bool,
+}
+
+impl Caller {
+    /// A tenant's tokens count as one caller. Any other token counts once for each tenant that it asks about.
+    pub(crate) fn of(route: &Route, call: &Call) -> Self {
+        let mut name = match &call.rights.share {
+            Some(share) => share.to_string(),
+            None => format!("{} {}", crate::control::person(call), call.part("tenant")),
+        };
+        // Workers do not wait behind the lists and previews of their own tenant.
+        if route.right() == Right::Work {
+            name.push('!');
+        }
+        Self {
+            name,
+            only_reads: route.method == "GET",
+        }
+    }
+
+    /// Charges the [`Api::long_read`]s of `work` to this caller.
+    pub(crate) fn pays_for<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        CALLER.scope(self, work)
+    }
+
+    /// For a task that outlives its request and cannot be rejected any more.
+    pub(crate) fn current() -> Self {
+        Self {
+            name: CALLER
+                .try_with(|caller| caller.name.clone())
+                .unwrap_or_default(),
+            only_reads: false,
+        }
+    }
+}
+
+/// Whether the cost of a request grows with its input or with stored data. Nearly every schedule route compiles a rule.
+pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
+    let long = match call.rights.share {
+        Some(_) => LONG_TENANT_BODY,
+        None => LONG_BODY,
+    };
+    route.lists || matches!(route.tag, "schedules" | "plans") || call.request.body.len() > long
+}
+
+/// Whether the request that this thread works on has used up `request_computing_ms`.
+pub(crate) fn is_out_of_time() -> bool {
+    DEADLINE.with_borrow(|set| {
+        set.as_ref()
+            .is_some_and(|(clock, at)| clock.monotonic() > *at)
+    })
+}
+
+/// Clears [`DEADLINE`], also after a panic.
+struct Computing;
+
+impl Computing {
+    fn begin(clock: Arc<dyn Clock>, spent: u64) -> Self {
+        let end = (clock.monotonic().0 + limits::REQUEST_COMPUTING_MS.max).saturating_sub(spent);
+        DEADLINE.set(Some((clock, Millis(end))));
+        Self
+    }
+}
+
+impl Drop for Computing {
+    fn drop(&mut self) {
+        DEADLINE.set(None);
+    }
+}
+
+/// Hands the other tasks of this thread to another one while `work` runs.
+fn step_aside<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+impl Api {
+    /// Waits for one of the caller's threads, then for one of the node's.
+    async fn thread_for(
+        &self,
+        caller: &str,
+        may_reject: bool,
+    ) -> Result<[Option<OwnedSemaphorePermit>; 2], Error> {
+        let own = match may_reject {
+            true => Some(self.shares.threads.take(caller, 1).await?),
+            false => self.shares.threads.wait_for(caller, 1).await,
+        };
+        let shared = Semaphore::acquire_owned(Arc::clone(&self.threads)).await;
+        Ok([own, shared.ok()])
+    }
+
+    /// Runs every step of `work` off the serving threads.
+    ///
+    /// # Errors
+    /// `too_many_requests` before the first step, and the errors of `work`.
+    pub(crate) async fn offload<T>(
+        &self,
+        caller: &Caller,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let (mut work, clock) = (std::pin::pin!(work), self.runtime.clock());
+        let (mut spent, mut is_first) = (0, true);
+        loop {
+            let thread = self
+                .thread_for(&caller.name, std::mem::take(&mut is_first))
+                .await?;
+            let began = clock.monotonic();
+            let step = std::future::poll_fn(|context| {
+                Poll::Ready(step_aside(|| {
+                    let _computing = Computing::begin(Arc::clone(&clock), spent);
+                    work.as_mut().poll(context)
+                }))
+            });
+            if let Poll::Ready(result) = step.await {
+                return result;
+            }
+            drop(thread);
+            spent += clock.monotonic().0.saturating_sub(began.0);
+            // `work` has registered this task's waker.
+            let mut is_woken = false;
+            std::future::poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            })
+            .await;
+        }
+    }
+
+    /// Runs one expensive step off the serving threads.
+    ///
+    /// # Errors
+    /// The errors of `work`; `too_many_requests`; `stopping` when the runtime ends.
+    pub async fn long_read<T, F>(self: &Arc<Self>, work: F) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Self) -> Result<T, Error> + Send + 'static,
+    {
+        let api = Arc::clone(self);
+        let read = move || Corrections::during(api.leader.corrections().as_ref(), || work(&api));
+        if DEADLINE.with_borrow(Option::is_some) {
+            // Already off the serving threads. Waiting for a second thread could deadlock.
+            return read();
+        }
+        let thread = match CALLER.try_with(Caller::clone) {
+            Ok(caller) => self.thread_for(&caller.name, caller.only_reads).await?,
+            Err(_) => [None, None],
+        };
+        let clock = self.runtime.clock();
+        let counted = move || {
+            // The thread stays taken if the client disconnects.
+            let _until_done = (thread, Computing::begin(clock, 0));
+            read()
+        };
+        let stopping = || Err(Error::new(Code::Stopping, "the node is stopping"));
+        blocking(self.runtime.as_ref(), counted)
+            .await
+            .unwrap_or_else(stopping)
+    }
+}

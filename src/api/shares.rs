@@ -1,0 +1,244 @@
+//! Each tenant's share of a node, so that one tenant cannot use up what all of them need.
+//!
+//! A [`Pool`] divides a fixed capacity and rejects at once. A [`PerCaller`] limit gives every caller the same capacity and makes
+//! requests wait briefly. Callers: `server`, `dispatch`, `offload`, and handlers that write.
+//! A share is named by [`crate::access::Rights::share`]. Tokens that can access all tenants have none.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::call::Call;
+use crate::problem::{Code, Error, LimitMet};
+use punctual_base::time::Millis;
+use punctual_base::width;
+use punctual_wire::limits::{self, Bound};
+
+/// Idle callers are forgotten when a limit knows at least this many.
+const SWEEP_FROM: usize = 1_024;
+
+/// A capacity that all tenants share.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    /// What it counts, for errors.
+    what: &'static str,
+    limit: u64,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    total: u64,
+    by_share: BTreeMap<Arc<str>, u64>,
+}
+
+/// One unit of a [`Pool`], until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    pool: Arc<Pool>,
+    share: Option<Arc<str>>,
+}
+
+impl Pool {
+    pub(crate) fn new(what: &'static str, limit: usize) -> Arc<Self> {
+        Arc::new(Self {
+            what,
+            limit: width::to_u64(limit),
+            usage: Mutex::default(),
+        })
+    }
+
+    /// Takes one unit. A caller without a share may use the whole pool.
+    ///
+    /// # Errors
+    /// `too_many_requests`.
+    pub(crate) fn take(self: &Arc<Self>, share: Option<&Arc<str>>) -> Result<Slot, Error> {
+        let (what, mut usage) = (self.what, self.usage.lock());
+        if usage.total >= self.limit {
+            let detail = format!(
+                "this node is at its limit of {} {what}; retry shortly",
+                self.limit
+            );
+            return Err(Error::new(Code::TooManyRequests, detail));
+        }
+        if let Some(share) = share {
+            let own = usage.by_share.get(share).copied().unwrap_or(0);
+            let most = limits::tenant_share(self.limit, usage.total - own);
+            if own >= most {
+                let detail = format!(
+                    "this tenant is using its whole share of {most} {what}; send fewer at a time"
+                );
+                return Err(too_many(&limits::TENANT_SHARE, most, detail));
+            }
+            usage.by_share.insert(Arc::clone(share), own + 1);
+        }
+        usage.total += 1;
+        Ok(Slot {
+            pool: Arc::clone(self),
+            share: share.cloned(),
+        })
+    }
+
+    /// Like [`Pool::take`], for a capacity that is enforced elsewhere: only callers with a share are counted.
+    pub(crate) fn take_share(
+        self: &Arc<Self>,
+        share: Option<&Arc<str>>,
+    ) -> Result<Option<Slot>, Error> {
+        share.map(|share| self.take(Some(share))).transpose()
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut usage = self.pool.usage.lock();
+        usage.total -= 1;
+        if let Some(share) = &self.share
+            && let Some(own) = usage.by_share.get_mut(share)
+        {
+            *own -= 1;
+            if *own == 0 {
+                usage.by_share.remove(share);
+            }
+        }
+    }
+}
+
+fn too_many(bound: &Bound, limit: u64, detail: String) -> Error {
+    Error {
+        limit: Some(LimitMet {
+            name: bound.name.to_ascii_lowercase(),
+            limit,
+            current: limit,
+            scope: "tenant",
+        }),
+        ..Error::new(Code::TooManyRequests, detail)
+    }
+}
+
+/// A limit that applies to each caller separately. Requests of one caller are served in order of arrival.
+#[derive(Debug)]
+pub(crate) struct PerCaller {
+    /// What it counts, for errors.
+    what: &'static str,
+    bound: &'static Bound,
+    callers: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+}
+
+impl PerCaller {
+    pub(crate) fn new(what: &'static str, bound: &'static Bound) -> Self {
+        Self {
+            what,
+            bound,
+            callers: Mutex::default(),
+        }
+    }
+
+    fn of(&self, caller: &str) -> Arc<Semaphore> {
+        let mut callers = self.callers.lock();
+        if let Some(found) = callers.get(caller).and_then(Weak::upgrade) {
+            return found;
+        }
+        if callers.len() >= SWEEP_FROM && callers.len().is_multiple_of(SWEEP_FROM) {
+            callers.retain(|_, semaphore| semaphore.strong_count() > 0);
+        }
+        let made = Arc::new(Semaphore::new(self.bound.longest()));
+        callers.insert(caller.to_owned(), Arc::downgrade(&made));
+        made
+    }
+
+    /// Takes `amount`, or the whole limit if that is less, however long it takes.
+    pub(crate) async fn wait_for(
+        &self,
+        caller: &str,
+        amount: usize,
+    ) -> Option<OwnedSemaphorePermit> {
+        let amount = u32::try_from(amount.min(self.bound.longest())).ok()?;
+        self.of(caller).acquire_many_owned(amount).await.ok()
+    }
+
+    /// Takes `amount`, or the whole limit if that is less.
+    ///
+    /// # Errors
+    /// `too_many_requests` after `tenant_wait_ms`.
+    pub(crate) async fn take(
+        &self,
+        caller: &str,
+        amount: usize,
+    ) -> Result<OwnedSemaphorePermit, Error> {
+        let patience = Millis(limits::TENANT_WAIT_MS.max).to_duration();
+        let taken = tokio::time::timeout(patience, self.wait_for(caller, amount)).await;
+        taken.ok().flatten().ok_or_else(|| {
+            let detail = format!(
+                "this tenant or token has too many {} in progress ({} in /v1/limits); send fewer at a time",
+                self.what,
+                self.bound.name.to_ascii_lowercase()
+            );
+            too_many(self.bound, self.bound.max, detail)
+        })
+    }
+
+    /// Keeps one tenant from queueing so many writes that those of other tenants, and firing, wait long behind them.
+    ///
+    /// # Errors
+    /// As [`PerCaller::take`].
+    pub(crate) async fn pace(
+        &self,
+        call: &Call,
+        items: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, Error> {
+        let Some(share) = call.rights.share.as_ref().filter(|_| items > 0) else {
+            return Ok(None);
+        };
+        let amount = items.max(call.request.body.len() / 1_024);
+        self.take(share, amount).await.map(Some)
+    }
+}
+
+/// The limits that apply after a request was authenticated, on the node that handles it.
+#[derive(Debug)]
+pub(crate) struct Shares {
+    /// Includes the requests that other nodes forward.
+    pub(crate) waiting: Arc<Pool>,
+    pub(crate) consumers: Arc<Pool>,
+    pub(crate) threads: PerCaller,
+    pub(crate) dry_runs: PerCaller,
+    pub(crate) writes: PerCaller,
+    /// Apart from `writes`, so that a tenant's renewals do not wait behind its own batches.
+    pub(crate) reports: PerCaller,
+}
+
+impl Shares {
+    pub(crate) fn new(waiting_max: usize) -> Self {
+        Self {
+            waiting: Pool::new("waiting requests", waiting_max),
+            consumers: Pool::new("feed consumers", limits::FEED_CONSUMERS.longest()),
+            threads: PerCaller::new("expensive requests", &limits::TENANT_THREADS),
+            dry_runs: PerCaller::new("dry runs", &limits::TENANT_DRY_RUNS),
+            writes: PerCaller::new("writes", &limits::TENANT_WRITES),
+            reports: PerCaller::new("lease reports", &limits::TENANT_WRITES),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fill(pool: &Arc<Pool>, share: Option<&str>) -> Vec<Slot> {
+        let share = share.map(Arc::from);
+        std::iter::from_fn(|| pool.take(share.as_ref()).ok()).collect()
+    }
+
+    #[test]
+    fn every_tenant_leaves_room_for_the_next() {
+        let pool = Pool::new("things", 1_000);
+        let taken = [Some("a"), Some("b"), Some("c"), None].map(|share| fill(&pool, share));
+        assert_eq!(taken.each_ref().map(Vec::len), [900, 90, 9, 1]);
+        drop(taken);
+        assert!(pool.usage.lock().by_share.is_empty());
+        assert_eq!(fill(&pool, None).len(), 1_000);
+        assert_eq!(fill(&Pool::new("things", 1), Some("a")).len(), 1);
+    }
+}

@@ -1,0 +1,44 @@
+//! Each tenant's share of a worker that runs the HTTP jobs of all tenants.
+//!
+//! Fair queueing alone does not help here: slow requests of one tenant would fill every slot and keep it.
+
+use std::collections::BTreeMap;
+
+use punctual_base::ids::{TenantNo, WorkerId};
+use punctual_base::limits::tenant_share;
+use punctual_state::resident::Resident;
+
+/// The slots of one worker, and which tenants use them.
+#[derive(Debug)]
+pub struct SlotShares {
+    slots: u64,
+    used: u64,
+    by_tenant: BTreeMap<TenantNo, u64>,
+}
+
+impl SlotShares {
+    /// For a worker with so many slots.
+    #[must_use]
+    pub fn of(resident: &Resident, worker: &WorkerId, slots: u64) -> Self {
+        let mut shares = Self {
+            slots,
+            used: 0,
+            by_tenant: BTreeMap::new(),
+        };
+        for (_, tenant) in resident.held.get(worker).into_iter().flatten() {
+            shares.take(*tenant);
+        }
+        shares
+    }
+
+    pub(super) fn is_used_up(&self, tenant: TenantNo) -> bool {
+        let own = self.by_tenant.get(&tenant).copied().unwrap_or(0);
+        // A tenant without a slot always gets one: the worker has asked for work.
+        own > 0 && own >= tenant_share(self.slots, self.used - own)
+    }
+
+    pub(super) fn take(&mut self, tenant: TenantNo) {
+        self.used += 1;
+        *self.by_tenant.entry(tenant).or_default() += 1;
+    }
+}

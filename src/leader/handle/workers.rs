@@ -1,0 +1,68 @@
+//! Listing, draining and signing off workers.
+
+use tokio::sync::oneshot;
+
+use super::{Leader, answer};
+use crate::inbox::Message;
+use crate::workers::{LeaseScope, Owner, WorkerKey};
+use crate::{Unavailable, WorkerSeen};
+use punctual_base::ids::WorkerId;
+
+impl Leader {
+    /// All workers seen, in order of their ids.
+    #[must_use]
+    pub fn workers(&self) -> Vec<WorkerSeen> {
+        self.find_workers(None, |_| true)
+    }
+
+    /// The workers whose owner is wanted, with this id or with any, in order of their ids.
+    pub fn find_workers(
+        &self,
+        id: Option<&WorkerId>,
+        is_wanted: impl Fn(&Owner) -> bool,
+    ) -> Vec<WorkerSeen> {
+        let entries = self.shared.workers.lock().list(id);
+        let wanted = entries.into_iter().filter(|(key, _)| is_wanted(&key.1));
+        let mut found: Vec<_> = wanted.map(|(key, seen)| seen.describe(key)).collect();
+        let resident = self.shared.replica.resident();
+        for seen in &mut found {
+            let tenants = seen.takes.tenants.as_ref();
+            let held = resident.held.get(&seen.worker).into_iter().flatten();
+            let own = held.filter(|(_, tenant)| tenants.is_none_or(|all| all.contains(tenant)));
+            seen.leased = u32::try_from(own.count()).unwrap_or(u32::MAX);
+        }
+        found
+    }
+
+    /// Tells a worker to stop claiming. Returns `false` if the leader has not seen it.
+    #[must_use]
+    pub fn drain_worker(&self, worker: &WorkerKey) -> bool {
+        let seen = self.shared.workers.lock().drain(worker);
+        if seen {
+            let _not_leader = self.shared.inbox.push(Message::Drain(worker.clone()));
+        }
+        seen
+    }
+
+    /// Ends the claims that `owners` have under a worker id, and releases the id's leases in `scope` without spending an
+    /// attempt. Returns the number of leases released.
+    pub async fn sign_off(
+        &self,
+        worker: WorkerId,
+        owners: Vec<Owner>,
+        scope: LeaseScope,
+    ) -> Result<u32, Unavailable> {
+        for owner in owners {
+            let key = (worker.clone(), owner);
+            self.shared.workers.lock().remove(&key);
+            let _not_leader = self.shared.inbox.push(Message::Drain(key));
+        }
+        let (reply, receive) = oneshot::channel();
+        let message = Message::SignOff {
+            worker,
+            scope,
+            reply,
+        };
+        answer(self.shared.send(message, receive)).await
+    }
+}
