@@ -18,17 +18,17 @@ pub use providers::{
 use words::{Values, words};
 
 words! {
-    /// What a token is for. A token may have several.
+    /// A set of permissions. A token can have several roles.
     enum Role = Viewer {
-        /// Reads.
+        /// Can read.
         Viewer: "viewer",
         /// Reads, submits and cancels work, and writes schedules.
         Producer: "producer",
         /// Claims work, and reports on it.
         Worker: "worker",
-        /// What a producer may; pauses, limits, and other people's work.
+        /// Has a producer's permissions, and can also manage pauses, limits and other users' work.
         Operator: "operator",
-        /// Everything: tokens, tenants and members too.
+        /// Has all permissions, including managing tokens, tenants and cluster members.
         Admin: "admin",
     }
 
@@ -80,11 +80,11 @@ words! {
 
     /// What to do with occurrences that are later than the threshold.
     enum Misfire = FireLatest {
-        /// None of the gap runs.
+        /// No missed occurrence runs.
         Skip: "skip",
         /// The newest one runs.
         FireLatest: "fire_latest",
-        /// All of it runs, up to a cap.
+        /// All missed occurrences run, up to a limit.
         FireAll: "fire_all",
     }
 
@@ -92,7 +92,7 @@ words! {
     enum PastPolicy = Run {
         /// Run it now.
         Run: "run",
-        /// Refuse it.
+        /// Reject the request.
         Reject: "reject",
     }
 
@@ -106,17 +106,18 @@ words! {
 
     /// What to do when the unique key is held by an open execution.
     enum OnConflict = Reject {
-        /// Refuse with the holder.
+        /// Reject the submission and name the execution that has the key.
         Reject: "reject",
-        /// Answer the holder as `existing`.
+        /// Return the execution that has the key, with the outcome `existing`.
         ReturnExisting: "return_existing",
-        /// Cancel the holder if it is not leased (else refuse) and take its place.
+        /// Cancel and replace the execution that has the key. If it is leased, reject the submission.
         Replace: "replace",
-        /// If the holder has started, let one execution wait for its end. The one that has not started answers as `existing`.
+        /// If the execution that has the key has started, let one more wait for it to finish. Further submissions return the one
+        /// that has not started, as `existing`.
         BufferOne: "buffer_one",
     }
 
-    /// What an operation does with everything that it finds.
+    /// The action that a bulk operation applies to each matching object.
     enum OperationAction {
         /// Runs dead letters again.
         Replay: "replay",
@@ -150,7 +151,7 @@ words! {
     enum ExecutionState = Ready {
         /// Due later.
         Waiting: "waiting",
-        /// May be leased (in a ready line, or parked at its concurrency key).
+        /// Due and waiting for a lease, in the ready queue or parked by its concurrency key.
         Ready: "ready",
         /// A worker has it.
         Leased: "leased",
@@ -180,7 +181,7 @@ words! {
         Submitted: "submitted",
         /// Runs a dead letter again.
         Replay: "replay",
-        /// Tells of something that happened.
+        /// A notification about an event.
         Notification: "notification",
         /// Submitted to run after others.
         Dependency: "dependency",
@@ -196,7 +197,7 @@ words! {
         Ended: "ended",
     }
 
-    /// What becomes of an execution whose `run_if` cannot hold any more.
+    /// What happens to an execution whose `run_if` can no longer be met.
     enum Otherwise = Cancel {
         /// It is cancelled.
         Cancel: "cancel",
@@ -204,27 +205,27 @@ words! {
         DeadLetter: "dead_letter",
     }
 
-    /// Who engages and releases a brake.
+    /// How a circuit breaker is controlled.
     enum BrakeMode = Automatic {
-        /// The outcomes of attempts.
+        /// It engages and releases according to the outcomes of attempts.
         Automatic: "automatic",
         /// It is engaged until somebody sets another mode.
         Manual: "manual",
-        /// There is no brake.
+        /// The circuit breaker is disabled.
         Off: "off",
     }
 
-    /// How much a brake lets through.
+    /// The state of a circuit breaker.
     enum BrakeState = Released {
-        /// Everything.
+        /// All executions can run.
         Released: "released",
-        /// Single probes.
+        /// Only single probe attempts run.
         Engaged: "engaged",
-        /// Twice as much with each step.
+        /// Recovering: the allowed rate doubles with each step.
         Opening: "opening",
     }
 
-    /// What a notice tells.
+    /// The event that a notification reports.
     enum NoticeEvent {
         /// An execution succeeded.
         Succeeded: "succeeded",
@@ -238,9 +239,9 @@ words! {
         PausedItself: "paused_itself",
         /// A schedule has not succeeded for too long.
         NotSucceeded: "not_succeeded",
-        /// A brake has engaged by itself.
+        /// A circuit breaker engaged automatically.
         BrakeEngaged: "brake_engaged",
-        /// A brake has opened all the way.
+        /// A circuit breaker was fully released.
         BrakeReleased: "brake_released",
     }
 
@@ -250,9 +251,9 @@ words! {
         Succeeded: "succeeded",
         /// Reported failed.
         Failed: "failed",
-        /// Given back by the worker; no attempt spent.
+        /// Released by the worker; does not count as an attempt.
         Released: "released",
-        /// Granted, but the answer could not be delivered; no attempt spent.
+        /// Granted, but the response could not be delivered; does not count as an attempt.
         Undelivered: "undelivered",
         /// The lease ran out.
         LeaseExpired: "lease_expired",
@@ -292,9 +293,9 @@ words! {
         DependencyUnmet: "dependency_unmet",
     }
 
-    /// What ended the lease that a stale call names.
+    /// Why the lease named in a request has ended.
     enum LostReason {
-        /// Its deadline passed (or its start was not confirmed, or its answer was not delivered).
+        /// The lease expired, its start was not confirmed, or the claim response was not delivered.
         LeaseExpired: "lease_expired",
         /// `timeouts.attempt`.
         AttemptTimeout: "attempt_timeout",
@@ -302,7 +303,7 @@ words! {
         TotalTimeout: "total_timeout",
         /// Cancelled.
         Cancelled: "cancelled",
-        /// An operator.
+        /// An operator revoked the lease.
         Revoked: "revoked",
         /// The worker gave it back before.
         Released: "released",
@@ -326,7 +327,7 @@ words! {
         Calendar: "calendar",
         /// The wall time did not exist that day.
         DstGap: "dst_gap",
-        /// A quota refused the execution.
+        /// A quota rejected the execution.
         Quota: "quota",
         /// An edit dropped it.
         Superseded: "superseded",

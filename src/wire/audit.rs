@@ -43,11 +43,11 @@ pub struct AuditLink {
     pub hash: Option<String>,
     /// In the order in which they are hashed.
     pub records: Vec<LinkedRecord>,
-    /// What the answering node finds wrong here; `null`: nothing.
+    /// The integrity problem that the responding node found here; `null` if there is none.
     pub problem: Option<String>,
 }
 
-/// What is hashed of an audit record.
+/// The fields of an audit record that are hashed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LinkedRecord {
@@ -59,7 +59,7 @@ pub struct LinkedRecord {
     pub action: String,
     /// Name of the object; `tenant/name` if a tenant owns it.
     pub target: String,
-    /// Why, in their words.
+    /// The reason that the user gave.
     pub reason: Option<String>,
     /// Id of the request.
     pub request_id: Option<String>,

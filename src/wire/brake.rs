@@ -5,17 +5,17 @@ use utoipa::ToSchema;
 
 use crate::{BrakeMode, BrakeState, Instant, Notify, Rate, Span};
 
-/// A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits.
+/// A circuit breaker. While most attempts fail, it lets only single probe attempts through and other executions wait.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Brake {
-    /// `automatic`: by outcomes; `manual`: engaged until the mode is changed; `off`: there is none.
+    /// `automatic`: engages when attempts fail; `manual`: engaged until the mode is changed; `off`: disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<BrakeMode>,
-    /// It engages when more of the latest attempts than this have failed, in percent.
+    /// The circuit breaker engages when more than this percentage of recent attempts failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<u32>,
-    /// How many of the latest attempts count.
+    /// Number of recent attempts to evaluate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<u32>,
     /// Time between two probes.
@@ -24,7 +24,7 @@ pub struct Brake {
     /// Shortest time from the first probe that succeeds to full speed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ramp: Option<Span>,
-    /// Who is told of `brake_engaged` and `brake_released`.
+    /// Notifications for `brake_engaged` and `brake_released`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify: Option<Notify>,
     /// Set by the server; ignored in requests.
@@ -33,20 +33,20 @@ pub struct Brake {
     pub status: Option<BrakeStatus>,
 }
 
-/// Where a brake stands.
+/// The current status of a circuit breaker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct BrakeStatus {
     /// What it watches: `queue`, `kind` or `key`.
     pub scope: String,
-    /// Which one; of a key `tenant/key`.
+    /// Name of the object; `tenant/key` for a concurrency key.
     pub name: String,
-    /// How much it lets through.
+    /// Whether the circuit breaker is released, engaged or opening.
     pub state: BrakeState,
     /// When it last engaged; `null`: it is released.
     pub since: Option<Instant>,
-    /// Failures among the latest attempts; counted anew when it begins to open.
+    /// Number of failures among recent attempts. The count restarts when the state becomes `opening`.
     pub failed: u32,
-    /// Leases that it allows now; `null`: all.
+    /// The current rate limit for leases; `null`: no limit.
     pub rate: Option<Rate>,
 }

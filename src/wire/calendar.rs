@@ -42,7 +42,7 @@ pub struct Calendar {
     pub status: Option<CalendarStatus>,
 }
 
-/// Who uses a calendar, and whether they follow its latest change.
+/// How many schedules use a calendar, and whether its latest change has reached them all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CalendarStatus {
@@ -52,11 +52,11 @@ pub struct CalendarStatus {
     pub schedules: u64,
     /// Some of them may still show times of an earlier definition.
     pub replanning: bool,
-    /// In a dry run: what the change would move.
+    /// In a dry run: the schedules whose times would change.
     pub moves: Option<Moves>,
 }
 
-/// Body of `PUT /v1/tzdata`: a release of the IANA time zone database.
+/// Request body of `PUT /v1/tzdata`: a release of the IANA time zone database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PutTzdata {
@@ -76,13 +76,13 @@ pub struct Tzdata {
     pub release: String,
     /// How many time zones it has, aliases included.
     pub zones: u64,
-    /// `null`: none was ever activated, so it is the release in the binary.
+    /// When the release was activated; `null` if the cluster still uses the release built into the binary.
     pub activated_at: Option<Instant>,
-    /// The release in the binary of the node that answers.
+    /// The release built into the responding node's binary.
     pub bundled: String,
     /// Some schedules may still show times of the former release.
     pub replanning: bool,
-    /// In a dry run: what the change would move.
+    /// In a dry run: the schedules whose times would change.
     pub moves: Option<Moves>,
 }
 

@@ -5,23 +5,23 @@ use utoipa::ToSchema;
 
 use crate::{Instant, Paused, Span};
 
-/// The cluster as the answering node sees it.
+/// The cluster as the responding node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Cluster {
     /// Id of the node that answered.
     pub node: u64,
-    /// Version of its program.
+    /// The node's Punctual version.
     pub version: String,
-    /// What the cluster may use: rises by itself once every member reads a higher level, and never falls.
+    /// The cluster's feature level. It rises automatically once every member supports a higher level, and never falls.
     pub feature_level: u16,
     /// Id of the leader, as far as the node knows.
     pub leader: Option<u64>,
     /// Raft term: grows with every election.
     pub term: u64,
-    /// The leader is in office: it fires and grants.
+    /// Whether the leader is ready to fire schedules and grant leases.
     pub in_office: Option<bool>,
-    /// Everybody who belongs to it.
+    /// The members of the cluster.
     pub members: Vec<Member>,
     /// A change of members is under way.
     pub joint: bool,
@@ -47,24 +47,24 @@ pub struct Cluster {
     pub clock: Option<LeaderClock>,
     /// Totals over all tenants.
     pub totals: ClusterLimits,
-    /// Figures of the leader, when this node leads.
+    /// The leader's metrics, if this node is the leader.
     pub figures: Vec<Figure>,
 }
 
-/// What the cluster's time goes by.
+/// The state of the cluster's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LeaderClock {
-    /// Time follows the leader's wall clock. `false`: nobody confirms that clock, and time goes on without it, at its
-    /// ordinary speed.
+    /// Whether cluster time follows the leader's wall clock. If `false`, no node confirms that clock, and cluster time advances
+    /// at normal speed without it.
     pub confirmed: bool,
     /// Milliseconds by which the leader's wall clock is ahead of the cluster's time; negative: behind.
     pub ahead_ms: i64,
-    /// When the cluster last followed a clock that was set by more than `max_clock_leap`; `null`: never.
+    /// When the cluster last accepted a clock change larger than `max_clock_leap`; `null`: never.
     pub corrected_at: Option<Instant>,
     /// The sum of all such corrections, in milliseconds; negative: set back.
     pub corrected_ms: i64,
-    /// Schedules and due times are still being planned anew after the last one.
+    /// Whether schedules and due times are still being recalculated after the last correction.
     pub replanning: bool,
 }
 
@@ -84,7 +84,7 @@ pub struct ClusterLimits {
     pub leased: u64,
 }
 
-/// One figure of the leader.
+/// One metric of the leader.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Figure {
     /// Its name, as in `/metrics` without the prefix, with its labels.
@@ -97,7 +97,7 @@ pub struct Figure {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Member {
-    /// Its id: its `node_id`, or the number that it drew when it replaced a lost disk.
+    /// The node's id: its `node_id`, or an id generated when it replaced a lost disk.
     pub node: u64,
     /// The `node_id` in its configuration.
     pub name: u64,
@@ -107,17 +107,17 @@ pub struct Member {
     pub api: String,
     /// It votes, and counts for a majority.
     pub voter: bool,
-    /// It leads, as far as the answering node knows.
+    /// It leads, as far as the responding node knows.
     pub leader: bool,
-    /// Last index known to be on it (told by the leader only).
+    /// Last log index known to be replicated to this node. Only the leader reports it.
     pub replicated_index: Option<u64>,
-    /// Milliseconds by which its wall clock is ahead of the answering node's, measured within the last seconds.
+    /// Milliseconds by which its wall clock is ahead of the responding node's, measured within the last seconds.
     pub clock_ahead_ms: Option<i64>,
-    /// The highest feature level that its version reads, as it said within the last seconds.
+    /// The highest feature level that the node supports, as reported within the last few seconds.
     pub feature_level: Option<u16>,
 }
 
-/// Body of `POST /v1/cluster/members`: an empty node joins.
+/// Request body of `POST /v1/cluster/members`: an empty node joins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct AddMember {
@@ -134,7 +134,7 @@ pub struct AddMember {
     pub voter: Option<bool>,
 }
 
-/// Body of `:transfer-leadership`: which node shall lead.
+/// Request body of `:transfer-leadership`: which node shall lead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TransferLeadership {
@@ -142,54 +142,54 @@ pub struct TransferLeadership {
     pub to: Option<u64>,
 }
 
-/// Answer of `:transfer-leadership`: who leads now.
+/// Response body of `:transfer-leadership`: who leads now.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Transferred {
     /// Another node leads now.
     pub transferred: bool,
-    /// Who leads, as far as the answering node knows.
+    /// Who leads, as far as the responding node knows.
     #[serde(default)]
     pub leader: Option<u64>,
 }
 
-/// Answer of `/healthz` and `/readyz`.
+/// Response body of `/healthz` and `/readyz`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
     /// `ok`, or why not.
     pub status: String,
-    /// What was looked at.
+    /// The checks that were run.
     #[serde(default)]
     pub checks: Vec<HealthCheck>,
 }
 
-/// One thing that was looked at.
+/// One health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HealthCheck {
     /// Name of the check.
     pub name: String,
-    /// Whether it is well.
+    /// Whether the check passed.
     pub ok: bool,
-    /// What was found, for people.
+    /// A human-readable result.
     pub detail: String,
 }
 
-/// Body of `POST /v1/dev/clock:advance`.
+/// Request body of `POST /v1/dev/clock:advance`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AdvanceClock {
     /// How far to move the clock, at most 400 days.
     pub by: Span,
-    /// `false` (default): at once, which is like an outage of that length. `true`: from one due time to the next, as time passes;
-    /// at each the clock stands still until no worker has anything left to do. Workers that are silent for the length of a lease,
-    /// in real time, are not waited for; one call waits 50 s at most.
+    /// With `false` (default), the clock jumps, like an outage of that length. With `true`, it steps from one due time to the
+    /// next and waits at each until all workers are idle. It does not wait for a worker that has been silent for a lease duration
+    /// in real time. One request waits at most 50 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until_idle: Option<bool>,
 }
 
-/// Answer of `POST /v1/dev/clock:advance`.
+/// Response body of `POST /v1/dev/clock:advance`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClockNow {
     /// What the clock shows now.
     pub now: Instant,
-    /// What is left of `by`, when `until_idle` took too long for one answer: ask for that next.
+    /// The part of `by` that remains if `until_idle` did not finish within one request. Send it as `by` in the next request.
     pub left_ms: u64,
 }

@@ -11,7 +11,7 @@ use crate::{
     QuarantineCause, ResourceAction, StepKind, StepPurpose, StepStatus, SyncState,
 };
 
-/// Whether a resource is as its manifest says, and what to do if not.
+/// Whether a resource matches its manifest, and what to do if not.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ResourceHealth {
@@ -27,7 +27,7 @@ pub struct ResourceHealth {
     pub spec_hash: String,
     /// Who applied that version.
     pub updated: Attribution,
-    /// All of this in a word.
+    /// The overall sync state.
     pub sync: SyncState,
     /// What was last seen at the provider; `null` for this scheduler's own objects.
     pub observed: Option<ReconciliationCheckpoint>,
@@ -37,7 +37,7 @@ pub struct ResourceHealth {
     pub drift: Option<Drift>,
     /// Its latest operation.
     pub operation: Option<ResourceOperation>,
-    /// Why nothing is sent for it.
+    /// Why the resource is quarantined. No requests are sent for a quarantined resource.
     pub quarantine: Option<QuarantineCause>,
     /// Nothing is sent for it until then.
     pub paused_until: Option<Instant>,
@@ -76,7 +76,7 @@ pub struct ReconciliationCheckpoint {
     pub observed_hash: Option<String>,
     /// When it was last seen, alone or by a complete scan.
     pub updated_at: Option<Instant>,
-    /// Who saw it.
+    /// Version of the adapter that observed the job.
     pub adapter_version: Option<String>,
     /// How far scans have come: when the provider's last complete one began.
     pub cursor: Option<Instant>,
@@ -106,7 +106,7 @@ pub struct Drift {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ResourceOperation {
-    /// Never used again.
+    /// A unique id that is never reused.
     pub operation_id: String,
     /// The id of its resource.
     pub resource_id: String,
@@ -114,11 +114,11 @@ pub struct ResourceOperation {
     pub plan_id: String,
     /// Why it exists.
     pub purpose: StepPurpose,
-    /// The version that it brings about.
+    /// The version that the operation applies.
     pub resource_version: u64,
     /// The version that was verified before it; 0: none.
     pub prior_version: u64,
-    /// It is a move that `undo` can turn round; everything else goes back by a rollback.
+    /// Whether this is a move that `undo` can reverse. Other operations are reverted with a rollback.
     pub undoable: bool,
     /// Version of the set of policies by which it was last evaluated.
     pub policy_version: u64,
@@ -130,17 +130,17 @@ pub struct ResourceOperation {
     pub step: u32,
     /// Calls made for that step.
     pub attempt: u32,
-    /// Where it stands.
+    /// The operation's status.
     pub status: StepStatus,
     /// What holds it back.
     pub blocked: Option<BlockedBy>,
-    /// A call was allowed, and no observation has told its outcome.
+    /// Whether a request was authorised and its outcome has not been observed yet.
     pub may_have_applied: bool,
     /// The execution of its step, in the tenant `sys`.
     pub execution_id: Option<String>,
     /// When it began.
     pub created_at: Instant,
-    /// Its step does not begin before: the end of a hold or a soak.
+    /// The earliest start of the current step: the end of a hold or a soak period.
     pub next_at: Option<Instant>,
     /// The provider's last error; `null` also if the token does not see payloads.
     pub last_error: Option<String>,
@@ -191,20 +191,20 @@ impl fmt::Display for ResourceOperation {
     }
 }
 
-/// Body of `:steer` of a resource.
+/// Request body of `:steer` of a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SteerResource {
     /// What to do.
     #[schema(required)]
     pub action: Option<ResourceAction>,
-    /// When a `pause` ends; left out: in 24 h.
+    /// When a `pause` ends. Default: in 24 h.
     pub until: Option<Instant>,
     /// Why, for the audit log.
     pub reason: Option<String>,
 }
 
-/// The control plane in numbers.
+/// Summary metrics of the control plane.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ControlSummary {

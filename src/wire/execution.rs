@@ -16,40 +16,40 @@ use crate::{
 pub struct Unique {
     /// Any text of 1 to 256 bytes.
     pub key: String,
-    /// What to do when an open execution holds it.
+    /// What to do if an open execution already has this key.
     #[serde(default)]
     pub on_conflict: Option<OnConflict>,
 }
 
-/// Work submitted directly. Only `kind` or `http` is required.
+/// A request to create an execution. Only `kind` or `http` is required.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SubmitExecution {
-    /// Chosen id, unique in the tenant; left out: minted.
+    /// The execution's id, unique in the tenant. Generated if omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub execution_id: Option<String>,
     /// Name of the handler that a worker must have; 1 to 128 characters.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Name of its queue, which comes into being when first named.
+    /// Name of the queue. A queue is created on first use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
     /// Given to the worker; at most 256 KiB.
     #[serde(skip_serializing_if = "Json::is_null")]
     pub payload: Json,
-    /// Instead of `kind` and `payload`: an HTTP call, which a node makes.
+    /// An HTTP request for a node to send, instead of `kind` and `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpCall>,
-    /// When it may run; default: now. Not together with `delay`.
+    /// When the execution is due. Default: now. Cannot be combined with `delay`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_at: Option<Instant>,
-    /// How long from now it may run, at most ten years. Not together with `due_at`.
+    /// Time from now until the execution is due, at most ten years. Cannot be combined with `due_at`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<Span>,
     /// What to do with a `due_at` in the past.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub past: Option<PastPolicy>,
-    /// At most one open with the same key.
+    /// Allows at most one open execution with the same key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unique: Option<Unique>,
     /// 0 to 9; 9 goes first.
@@ -58,69 +58,70 @@ pub struct SubmitExecution {
     /// Limits how many executions with the same key run together in the tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_key: Option<String>,
-    /// Names and values to find it by, at most 32.
+    /// Labels for filtering executions, at most 32.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// Labels that a worker must show to get it, at most 32.
+    /// Labels that a worker must have to claim the execution, at most 32.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requires: Option<BTreeMap<String, String>>,
-    /// Slots of its concurrency key that a lease takes; left out: one.
+    /// Number of slots of the concurrency key that one lease uses. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_slots: Option<u32>,
-    /// Workers that get it first.
+    /// Workers that get the first chance to claim the execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefers: Option<Preference>,
     /// How often and when a failed attempt is tried again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryPolicy>,
-    /// How long it may take.
+    /// Time limits for the execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeouts: Option<Timeouts>,
-    /// What is told of its end, and to whom.
+    /// Notifications to send when the execution finishes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify: Option<Notify>,
-    /// Ids of executions of the tenant that must end first. They must exist, or stand earlier in the same batch.
+    /// Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Vec<String>>,
-    /// How they must end: all `succeeded` (if left out), one at least `failed`, or all `ended` in any way.
+    /// How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_if: Option<RunIf>,
-    /// What becomes of it if they end differently: `cancel` (if left out) or `dead_letter`.
+    /// What happens to this execution if `run_if` is not met: `cancel` (default) or `dead_letter`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub otherwise: Option<Otherwise>,
-    /// `basic`: the payload was left out of what this was made from, so it is refused; read that with `?view=full`.
+    /// A request with `basic` here is rejected, because it was copied from a response without the payload. Read with `?view=full`
+    /// instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view: Option<View>,
 }
 
-/// Body of `executions:batch`: at most 1,000, each as a submission of its own.
+/// Request body of `executions:batch`: at most 1,000 independent submissions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SubmitBatch {
     /// The submissions, at most 1,000.
     pub items: Vec<SubmitExecution>,
 }
 
-/// What became of one submission of a batch.
+/// The result of one submission in a batch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SubmitResult {
-    /// Id of the new execution, or of the existing one; `null` when refused.
+    /// Id of the new execution, or of the existing one; `null` if rejected.
     #[serde(default)]
     pub execution_id: Option<String>,
-    /// `created`, `existing`, `replaced`; `null` when refused.
+    /// `created`, `existing`, `replaced`; `null` if rejected.
     #[serde(default)]
     pub outcome: Option<String>,
-    /// Status and, when refused, why.
+    /// The item's HTTP status, and the error if it was rejected.
     pub result: ItemStatus,
 }
 
-/// Answer of `executions:batch`; each submission has a result of its own.
+/// Response body of `executions:batch`; each submission has a result of its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SubmitBatchResult {
     /// One for each submission, in request order.
     pub items: Vec<SubmitResult>,
 }
 
-/// One unit of work to finish.
+/// One run of a job, including its retries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Execution {
@@ -130,7 +131,7 @@ pub struct Execution {
     pub tenant: String,
     /// Name of its schedule; `null`: submitted directly.
     pub schedule_id: Option<String>,
-    /// Tells its schedule from an earlier one of the same name.
+    /// Distinguishes the execution's schedule from an earlier schedule with the same name.
     pub incarnation: Option<u64>,
     /// Generation of the schedule's definition that it was created with.
     pub generation: Option<u64>,
@@ -138,7 +139,7 @@ pub struct Execution {
     pub kind: String,
     /// Name of its queue.
     pub queue: String,
-    /// Why it exists: its occurrence came, or somebody asked for it.
+    /// Why the execution was created, such as a schedule's occurrence or a submission.
     pub cause: Cause,
     /// Given to the worker; left out in the basic view.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,79 +150,79 @@ pub struct Execution {
     pub concurrency_key: Option<String>,
     /// Forbids a second open execution with the same key in the tenant.
     pub unique_key: Option<String>,
-    /// Names and values to find it by.
+    /// Labels for filtering executions.
     pub labels: BTreeMap<String, String>,
-    /// Labels that a worker must show to get it.
+    /// Labels that a worker must have to claim the execution.
     pub requires: BTreeMap<String, String>,
-    /// Slots of its concurrency key that a lease takes; left out: one.
+    /// Number of slots of the concurrency key that one lease uses. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_slots: Option<u32>,
-    /// Workers that get it first.
+    /// Workers that get the first chance to claim the execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefers: Option<Preference>,
     /// How often and when a failed attempt is tried again.
     pub retry: RetryPolicy,
-    /// How long it may take.
+    /// Time limits for the execution.
     pub timeouts: Timeouts,
-    /// What is told of its end, and to whom; left out: nothing.
+    /// Notifications to send when the execution finishes. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notify: Option<Notify>,
     /// Executions that must end first.
     pub after: Vec<String>,
-    /// How they must end; `null`: there are none.
+    /// How the executions in `after` must finish; `null` if there are none.
     pub run_if: Option<RunIf>,
-    /// What becomes of it if they end differently.
+    /// What happens to this execution if `run_if` is not met.
     pub otherwise: Option<Otherwise>,
     /// W3C trace context of its creator.
     pub traceparent: Option<String>,
-    /// Where it stands; the last four states are final.
+    /// The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final.
     pub state: ExecutionState,
-    /// Since when it is in this state.
+    /// When the execution entered this state.
     pub state_since: Option<Instant>,
-    /// What it waits for, in a few words for people; `null`: it runs or is final. `:explain` tells more.
+    /// A short description of what the execution is waiting for; `null` if it is running or finished. `:explain` gives details.
     pub waiting_for: Option<String>,
     /// Nominal time of its occurrence; `null`: submitted, or fired by hand.
     pub nominal_at: Option<Instant>,
-    /// When it may run for the first time.
+    /// When the first attempt is due.
     pub due_at: Option<Instant>,
     /// When it was created.
     pub created_at: Option<Instant>,
     /// When it was leased for the first time.
     pub started_at: Option<Instant>,
-    /// When it became final.
+    /// When the execution reached a final state.
     pub finished_at: Option<Instant>,
-    /// From its due time to its first lease.
+    /// Time from the due time to the first lease.
     pub lateness_ms: Option<u64>,
     /// When it may be leased again, while it is backing off.
     pub next_attempt_at: Option<Instant>,
-    /// Attempts spent so far.
+    /// Number of attempts used so far.
     pub attempts_started: u32,
-    /// Leases that ended without a report, or were taken away.
+    /// Number of leases that ended without a report or were revoked.
     pub lease_losses: u32,
-    /// Leases given back or not delivered; they spend no attempt.
+    /// Number of leases that were released or not delivered. They do not count as attempts.
     pub releases: u32,
-    /// Failures that spent no attempt because a brake was engaged.
+    /// Number of failures that did not count as attempts because a circuit breaker was engaged.
     pub spared: u32,
     /// Last progress that a worker reported, at most 16 KiB.
     pub progress: Json,
     /// What the worker returned, at most 64 KiB.
     pub result: Json,
-    /// Error, result or progress was cut to its bound.
+    /// Whether the error, result or progress was truncated to its size limit.
     pub truncated: bool,
     /// Who asked for it to be cancelled, when and why.
     pub cancel: Option<CancelRequested>,
-    /// Why it is final.
+    /// Why the execution reached its final state.
     #[schema(value_type = Option<FinalReason>)]
     pub final_reason: Option<String>,
-    /// The dead letter that it runs again.
+    /// The dead letter that this execution replays.
     pub replay_of: Option<String>,
-    /// The operation that made it.
+    /// The bulk operation that created this execution.
     pub operation: Option<String>,
     /// The execution that runs this dead letter again.
     pub replayed_as: Option<String>,
-    /// The dead letters that failed alike: a name for the parameter `group` of lists.
+    /// Identifies dead letters with a similar error. Pass it as the `group` parameter of a list request.
     pub error_group: Option<String>,
-    /// Its ETag: changes when a person changes it. Opaque.
+    /// The execution's ETag, an opaque value that changes when a user modifies the execution.
     pub revision: String,
     /// `basic`: the payload was left out; read it with `?view=full`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -230,15 +231,15 @@ pub struct Execution {
     pub attempts: Vec<Attempt>,
 }
 
-/// One try under one lease.
+/// One attempt to run an execution, under one lease.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Attempt {
-    /// Number of the attempt, from 1; a lease that spends none repeats it.
+    /// Number of the attempt, from 1. The number repeats after a lease that did not count as an attempt.
     pub attempt: u32,
     /// Fencing token of its lease.
     pub fencing_token: u64,
-    /// Id of the worker that had it.
+    /// Id of the worker that held the lease.
     pub worker_id: String,
     /// When it was granted.
     pub leased_at: Option<Instant>,
@@ -249,7 +250,7 @@ pub struct Attempt {
     pub outcome: Option<String>,
     /// Error that the worker reported, at most 16 KiB.
     pub error: Json,
-    /// The error was cut or left out for its size.
+    /// Whether the error was truncated or omitted because of its size.
     pub truncated: bool,
     /// Delay before the attempt that follows; `null`: none follows.
     pub delay_ms: Option<u64>,
@@ -258,85 +259,85 @@ pub struct Attempt {
     pub lease_expires_at: Option<Instant>,
 }
 
-/// A request to cancel, on record.
+/// A recorded request to cancel an execution.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CancelRequested {
-    /// When somebody asked.
+    /// When cancellation was requested.
     pub at: Instant,
     /// Who asked: a name, or `anonymous`.
     pub by: String,
-    /// Why, in their words.
+    /// The reason that the user gave.
     #[serde(default)]
     pub reason: Option<String>,
 }
 
-/// Body of `:cancel`; may be left out.
+/// Request body of `:cancel`; optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Cancel {
     /// What happens to an execution that is leased.
     pub mode: Option<CancelMode>,
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// What a cancel did.
+/// The outcome of a cancel request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Cancelled {
     /// It is cancelled now.
     #[default]
     Cancelled,
-    /// It is leased: the worker will be told.
+    /// The execution is leased; its worker will be asked to stop.
     Requested,
     /// It was final already.
     AlreadyFinal,
 }
 
-/// Answer of `:cancel`: what it did.
+/// Response body of `:cancel`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CancelResult {
     /// Id of the execution.
     pub execution_id: String,
-    /// What the cancel did.
+    /// The outcome of the cancel request.
     pub outcome: Cancelled,
     /// State of the execution now.
     pub state: ExecutionState,
 }
 
-/// Body of `:replay`; may be left out.
+/// Request body of `:replay`; optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Replay {
-    /// Run it once more although it was replayed; else the replay that there is answers. One that ended as
-    /// `dependency_unmet` then waits for nothing.
+    /// Replay the dead letter even if it was replayed before; without `force`, the response is the existing replay. With `force`,
+    /// an execution that ended as `dependency_unmet` runs without waiting for its dependencies.
     pub force: Option<bool>,
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Body of `:retry_now`; may be left out.
+/// Request body of `:retry_now`; optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetryNow {
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Body of `:reschedule`: exactly one of `due_at` and `delay`.
+/// Request body of `:reschedule`: exactly one of `due_at` and `delay`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Reschedule {
-    /// When it may run; an instant in the past: at once.
+    /// The new due time. A time in the past makes the execution due at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_at: Option<Instant>,
-    /// How long from now it may run, at most ten years.
+    /// Time from now until the execution is due, at most ten years.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<Span>,
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

@@ -7,30 +7,31 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// Answer of `:explain`: what an execution, a schedule or a queue waits for. Grants are decided by the same gates.
+/// Response body of `:explain`: what an execution, a schedule or a queue is waiting for. The scheduler uses the same checks
+/// (gates) to grant leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Explanation {
-    /// The answer in one sentence.
+    /// A one-sentence summary.
     pub summary: String,
     /// State of the execution or schedule; of a queue `active` or `paused`.
     pub state: String,
-    /// Since when it is in this state.
+    /// When the object entered this state.
     pub since: Option<Instant>,
     /// The first gate that holds it back; `null`: none does.
     pub waiting_for: Option<ExplainedGate>,
-    /// Every gate on its way, in the order in which they are judged.
+    /// All gates, in the order in which they are checked.
     pub gates: Vec<ExplainedGate>,
-    /// Of a schedule its open executions, of a queue its ready work by what it needs, each with what holds it back. The first
-    /// ones only.
+    /// A schedule's open executions, or a queue's ready executions grouped by their requirements, each with what blocks it. Only
+    /// the first entries are listed.
     pub waiting: Vec<WaitingWork>,
-    /// What else there is to know.
+    /// Additional information.
     pub notes: Vec<String>,
     /// Time of the cluster at which this was true.
     pub at: Option<Instant>,
 }
 
-/// One thing that must let work through before it goes on.
+/// A condition that must be met before work can run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ExplainedGate {
@@ -40,21 +41,22 @@ pub struct ExplainedGate {
     /// `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also
     /// `schedule_pause`, `completed`, `quota`. The list grows.
     pub gate: String,
-    /// Nothing waits here.
+    /// Whether the condition is met.
     pub passed: bool,
     /// Why something waits here, in one sentence; `null`: nothing does.
     pub detail: Option<String>,
-    /// Who shut it.
+    /// Who closed the gate.
     pub by: Option<String>,
-    /// Why they did, in their words.
+    /// The reason that the user gave.
     pub reason: Option<String>,
-    /// Since when it is shut.
+    /// When the gate closed.
     pub since: Option<Instant>,
-    /// When it opens by itself at the earliest; `null`: when something ends or somebody changes it.
+    /// The earliest time at which the gate opens automatically; `null` if it opens only when other work ends or a user changes
+    /// it.
     pub until: Option<Instant>,
     /// The limit that is reached.
     pub limit: Option<u64>,
-    /// What is in use of it.
+    /// The current usage of that limit.
     pub used: Option<u64>,
     /// Open executions that stand in the way, at most 10.
     pub blockers: Vec<String>,
@@ -74,11 +76,11 @@ pub struct WaitingWork {
     pub kind: Option<String>,
     /// Concurrency key that it has.
     pub concurrency_key: Option<String>,
-    /// Labels that a worker must show to get it.
+    /// Labels that a worker must have to claim the execution.
     pub requires: BTreeMap<String, String>,
-    /// How many executions are meant.
+    /// Number of executions in this entry.
     pub count: u64,
-    /// There may be more of them: only the head of the line was looked at.
+    /// Whether `count` is a lower bound, because only the front of the queue was examined.
     pub at_least: bool,
     /// Since when the first of them has been ready.
     pub since: Option<Instant>,

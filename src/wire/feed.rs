@@ -19,7 +19,7 @@ pub struct Feed {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct FeedEvent {
-    /// Its position, the same on every node. Give it as `after` to resume behind it.
+    /// The event's position, the same on every node. Pass it as `after` to resume after this event.
     pub event_id: String,
     /// The `X-Log-Index` of the write.
     pub log_index: u64,
@@ -31,13 +31,13 @@ pub struct FeedEvent {
     pub tenant: Option<String>,
     /// Name of the object.
     pub id: String,
-    /// Who wanted it: a name, `anonymous`, or `leader` for the server and for workers.
+    /// Who caused the event: a name, `anonymous`, or `leader` for the server and for workers.
     pub actor: String,
-    /// Why, in their words.
+    /// The reason that the user gave.
     pub reason: Option<String>,
     /// Id of the request, for support.
     pub request_id: Option<String>,
-    /// Queue of the work; `null` in events that are audit records, as all that follows.
+    /// The execution's queue. This field and the following ones are `null` in events that are audit records.
     pub queue: Option<String>,
     /// Kind of the work.
     pub kind: Option<String>,
@@ -47,17 +47,17 @@ pub struct FeedEvent {
     pub cause: Option<String>,
     /// Number of the latest attempt.
     pub attempt: Option<u32>,
-    /// Who had that attempt.
+    /// The worker that ran that attempt.
     pub worker_id: Option<String>,
 }
 
-/// Answer of a poll.
+/// Response to a poll of the change feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct FeedEvents {
     /// Oldest first.
     pub events: Vec<FeedEvent>,
-    /// `after` of the next call. It also moves past events that the filters leave out.
+    /// Pass this as `after` in the next request. It also advances past events that the filters exclude.
     pub next: String,
     /// The end of the feed was not reached: ask again at once.
     pub more: bool,

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// Answer of `/v1/forecast`: occurrences by minute.
+/// Response body of `/v1/forecast`: occurrences by minute.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Forecast {
@@ -17,7 +17,7 @@ pub struct Forecast {
     pub schedules: u64,
     /// How many of them were read.
     pub examined: u64,
-    /// `minutes` is an estimate from those, and `busiest` names only some.
+    /// Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete.
     pub sampled: bool,
     /// The schedules with the most occurrences in these minutes; at most 100.
     pub busiest: Vec<ForecastSchedule>,

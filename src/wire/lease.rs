@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::{Cause, ExecutionState, FinalReason, Instant, Json, LostReason};
 
-/// How a worker names a lease.
+/// The fields that identify a lease.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
@@ -20,23 +20,23 @@ pub struct LeaseRef {
     pub fencing_token: u64,
 }
 
-/// A wish for work. Only `worker_id` is required (and `queues`, where the path names none).
+/// A worker's request for work. `worker_id` is required, and so is `queues` unless the path names a queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Claim {
     /// Unique per process start; 1 to 200 characters.
     #[schema(required)]
     pub worker_id: String,
-    /// At least 128 random bits as text: a repeat within five minutes answers the leases of the first answer.
+    /// At least 128 random bits as text. Repeating a claim with the same id within five minutes returns the same leases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
-    /// Queues in order of preference, at most 32; `*` alone: every queue. Not where the path names one.
+    /// Queues in order of preference, at most 32; `*` alone means every queue. Not allowed if the path names a queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queues: Option<Vec<String>>,
-    /// Most leases to give, up to 1,000.
+    /// Maximum number of leases to return, up to 1,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
-    /// Most payload bytes of all leases together, up to 8 MiB; the first lease is given whatever its size.
+    /// Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
     /// How long to wait for work, at most 60,000. Keep it to a third of `lease_ms`: a lease counts from when the
@@ -46,17 +46,18 @@ pub struct Claim {
     /// Length of each lease: 1 s to 24 h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
-    /// Most leases that the worker may hold in all; `null`: no bound.
+    /// Maximum number of leases that the worker may hold in all; `null`: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<u32>,
-    /// Kinds that it has handlers for, at most 256; `null`: all.
+    /// Kinds that the worker has handlers for, at most 256; `null` means all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kinds: Option<Vec<String>>,
-    /// Labels that it shows to executions with `requires`; at most 32. `ann,bob` shows both values, and `*` every one.
+    /// The worker's labels, matched against each execution's `requires`; at most 32. `ann,bob` matches either value, and `*`
+    /// matches any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// It will confirm the start (by a renewal) within this, 100 ms to 10 s; `null`: not asked for. Otherwise the
-    /// work is given back, and no attempt is spent.
+    /// Time within which the worker must confirm the start by renewing the lease, 100 ms to 10 s. If it does not, the execution
+    /// is released without using an attempt. With `null`, no confirmation is needed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_confirmation_ms: Option<u64>,
     /// Reports on earlier leases, at most 1,000. Applied first, in the same log entry.
@@ -64,11 +65,11 @@ pub struct Claim {
     pub reports: Vec<ReportItem>,
 }
 
-/// A granted lease with what its worker is told.
+/// A granted lease, with the data that the worker needs to run the execution.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Lease {
-    /// Id of the execution. Every call about the lease names it, `attempt` and `fencing_token`.
+    /// Id of the execution. Send it with `attempt` and `fencing_token` in every request about this lease.
     pub execution_id: String,
     /// Number of the attempt, from 1.
     pub attempt: u32,
@@ -88,25 +89,25 @@ pub struct Lease {
     pub cause: Cause,
     /// What to work on, as it was submitted; at most 256 KiB.
     pub payload: Json,
-    /// Length of the lease; each renewal gives as much again.
+    /// Duration of the lease. Each renewal restarts this duration.
     pub lease_ms: u64,
-    /// Time left when the answer was made.
+    /// Time left on the lease when the response was created.
     pub expires_in_ms: u64,
-    /// The same as an instant on the cluster's clock.
+    /// When the lease expires, on the cluster's clock.
     pub lease_expires_at: Option<Instant>,
     /// Nominal time of its occurrence, the same in every attempt; `null`: submitted, or fired by hand.
     pub nominal_at: Option<Instant>,
     /// When it was to run: nominal time plus jitter, or what the submission said.
     pub due_at: Option<Instant>,
-    /// From its due time to its first lease.
+    /// Time from the due time to the first lease.
     pub lateness_ms: u64,
-    /// When the first of its attempt and total time-outs ends the attempt; `null`: it has neither.
+    /// When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set.
     pub deadline_at: Option<Instant>,
     /// Attempts that its retry policy allows in all.
     pub max_attempts: u32,
     /// Error that the attempt before reported; `null`: none.
     pub previous_error: Json,
-    /// Last progress that an earlier attempt reported, at most 16 KiB: a place to go on from.
+    /// The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work.
     pub progress: Json,
     /// Labels of the execution.
     pub labels: BTreeMap<String, String>,
@@ -126,32 +127,32 @@ impl Lease {
     }
 }
 
-/// Answer to a claim.
+/// The response to a claim.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ClaimResult {
-    /// What was granted; empty when nothing came in time.
+    /// The granted leases; empty if no work became available in time.
     pub leases: Vec<Lease>,
-    /// Answers to `reports`, in order.
+    /// The results of the request's `reports`, in order.
     pub reports: Vec<ReportResult>,
     /// The leases are those of an earlier claim with the same `request_id`.
     pub replayed: bool,
-    /// An operator wants this worker to claim no more: finish, and sign off.
+    /// An operator is draining this worker: it should stop claiming, finish its work and sign off.
     pub drain: bool,
     /// How long to wait before the next claim.
     pub poll_after_ms: u64,
-    /// The cluster's clock when the answer was made: compare `deadline_at` with it, not with your own.
+    /// The cluster's time when the response was created. Compare `deadline_at` with this, not with the worker's clock.
     pub server_time: Option<Instant>,
 }
 
-/// Body of `leases:renew`: the worker is still at it.
+/// Request body of `leases:renew`, which extends leases.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RenewLeases {
     /// Id of the worker, as in its claims.
     #[schema(required)]
     pub worker_id: String,
-    /// Leases to renew, at most 1,000; each has an answer of its own.
+    /// Leases to renew, at most 1,000; each has its own result.
     #[schema(required)]
     pub leases: Vec<RenewItem>,
 }
@@ -160,13 +161,13 @@ pub struct RenewLeases {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RenewItem {
-    /// Id of the execution, as its lease names it.
+    /// The lease's execution id.
     #[schema(required)]
     pub execution_id: String,
-    /// Number of the attempt, as its lease names it.
+    /// The lease's attempt number.
     #[schema(required)]
     pub attempt: u32,
-    /// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+    /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
     /// New length, from now on: 1 s to 24 h; `null`: as before.
@@ -177,14 +178,14 @@ pub struct RenewItem {
     pub progress: Json,
 }
 
-/// Body of `leases:complete`: work that is done.
+/// Request body of `leases:complete`: work that is done.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CompleteLeases {
     /// Id of the worker, as in its claims.
     #[schema(required)]
     pub worker_id: String,
-    /// What is done, at most 1,000; each has an answer of its own.
+    /// The completed leases, at most 1,000; each has its own result.
     #[schema(required)]
     pub leases: Vec<CompleteItem>,
 }
@@ -193,13 +194,13 @@ pub struct CompleteLeases {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CompleteItem {
-    /// Id of the execution, as its lease names it.
+    /// The lease's execution id.
     #[schema(required)]
     pub execution_id: String,
-    /// Number of the attempt, as its lease names it.
+    /// The lease's attempt number.
     #[schema(required)]
     pub attempt: u32,
-    /// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+    /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
     /// Kept with the execution; at most 64 KiB.
@@ -207,29 +208,29 @@ pub struct CompleteItem {
     pub result: Json,
 }
 
-/// A worker's error. Its text is cut to 16 KiB and marked.
+/// An error reported by a worker. Text over 16 KiB is truncated and marked as such.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct WorkerError {
     /// What kind of error, at most 128 bytes; compared with `retry.non_retryable`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// What went wrong, for people.
+    /// A human-readable error message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Anything more, as JSON.
+    /// Further details, as JSON.
     #[serde(skip_serializing_if = "Json::is_null")]
     pub details: Json,
 }
 
-/// Body of `leases:fail`: attempts that failed.
+/// Request body of `leases:fail`: attempts that failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct FailLeases {
     /// Id of the worker, as in its claims.
     #[schema(required)]
     pub worker_id: String,
-    /// What failed, at most 1,000; each has an answer of its own.
+    /// The failed leases, at most 1,000; each has its own result.
     #[schema(required)]
     pub leases: Vec<FailItem>,
 }
@@ -238,13 +239,13 @@ pub struct FailLeases {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct FailItem {
-    /// Id of the execution, as its lease names it.
+    /// The lease's execution id.
     #[schema(required)]
     pub execution_id: String,
-    /// Number of the attempt, as its lease names it.
+    /// The lease's attempt number.
     #[schema(required)]
     pub attempt: u32,
-    /// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+    /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
     /// What went wrong; kept with the attempt.
@@ -253,45 +254,45 @@ pub struct FailItem {
     /// `false`: dead-letter at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retryable: Option<bool>,
-    /// The worker's own delay, clamped to `max_backoff`.
+    /// A retry delay that overrides the retry policy's, limited to `max_backoff`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_in_ms: Option<u64>,
 }
 
-/// Body of `leases:release`: work that is given back.
+/// Request body of `leases:release`: work that is given back.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReleaseLeases {
     /// Id of the worker, as in its claims.
     #[schema(required)]
     pub worker_id: String,
-    /// What is given back, at most 1,000; each has an answer of its own.
+    /// The leases to release, at most 1,000; each has its own result.
     #[schema(required)]
     pub leases: Vec<ReleaseItem>,
 }
 
-/// One lease given back; no attempt is spent.
+/// One lease to release. It does not count as an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReleaseItem {
-    /// Id of the execution, as its lease names it.
+    /// The lease's execution id.
     #[schema(required)]
     pub execution_id: String,
-    /// Number of the attempt, as its lease names it.
+    /// The lease's attempt number.
     #[schema(required)]
     pub attempt: u32,
-    /// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+    /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
-    /// How long it rests before it may be leased again; at most 24 h.
+    /// Delay before the execution can be leased again, at most 24 h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
-    /// Why, in words for people; at most 1 KiB, kept with the attempt.
+    /// A human-readable reason, at most 1 KiB, stored with the attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// What an item of a report says.
+/// The outcome that a report item states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReportAction {
@@ -300,18 +301,18 @@ pub enum ReportAction {
     Complete,
     /// The attempt failed; the retry policy decides what follows.
     Fail,
-    /// The work is given back; no attempt is spent.
+    /// The worker releases the work. This does not count as an attempt.
     Release,
 }
 
-/// Body of `leases:report`: completions, failures and releases in one call.
+/// Request body of `leases:report`: completions, failures and releases in one request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReportLeases {
     /// Id of the worker, as in its claims.
     #[schema(required)]
     pub worker_id: String,
-    /// What became of the leases, at most 1,000; each has an answer of its own.
+    /// The outcomes of the leases, at most 1,000; each has its own result.
     #[schema(required)]
     pub leases: Vec<ReportItem>,
 }
@@ -320,16 +321,16 @@ pub struct ReportLeases {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReportItem {
-    /// What became of the work. Required.
+    /// The outcome of the work. Required.
     #[schema(required, nullable = false)]
     pub action: Option<ReportAction>,
-    /// Id of the execution, as its lease names it.
+    /// The lease's execution id.
     #[schema(required)]
     pub execution_id: String,
-    /// Number of the attempt, as its lease names it.
+    /// The lease's attempt number.
     #[schema(required)]
     pub attempt: u32,
-    /// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+    /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
     /// For `complete`: kept with the execution; at most 64 KiB.
@@ -341,29 +342,29 @@ pub struct ReportItem {
     /// For `fail`; `false`: dead-letter at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retryable: Option<bool>,
-    /// For `fail`: the worker's own delay, cut to `max_backoff`.
+    /// For `fail`: a retry delay that overrides the retry policy's, limited to `max_backoff`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_in_ms: Option<u64>,
-    /// For `release`: how long it rests before it may be leased again; at most 24 h.
+    /// For `release`: delay before the execution can be leased again, at most 24 h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
-    /// For `release`: why, in words for people; at most 1 KiB.
+    /// For `release`: a human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Whether a call on a lease was accepted.
+/// Whether a renewal or report was accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReportStatus {
-    /// Accepted, now or the first time.
+    /// Accepted, either now or when it was first sent.
     Ok,
-    /// The lease is over: nothing changed. Stop the work.
+    /// The lease has ended and nothing was changed. Stop the work.
     #[default]
     LeaseLost,
 }
 
-/// The answer to one item of renew, complete, fail, release or report.
+/// The result of one item in a renew, complete, fail, release or report request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReportResult {
@@ -375,7 +376,7 @@ pub struct ReportResult {
     pub fencing_token: u64,
     /// Whether the report or renewal was accepted.
     pub status: ReportStatus,
-    /// A repeat of an accepted report. Only with `ok`.
+    /// Whether this repeats a report that was already accepted. Only with `ok`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
     /// State of the execution now. Only with `ok`.
@@ -400,31 +401,31 @@ pub struct ReportResult {
     pub reason: Option<String>,
 }
 
-/// Answer of renew, complete, fail, release and report.
+/// Response body of renew, complete, fail, release and report requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReportResults {
-    /// One answer for each item, in request order.
+    /// One result for each item, in request order.
     pub results: Vec<ReportResult>,
-    /// An operator wants this worker to claim no more: finish, and sign off.
+    /// An operator is draining this worker: it should stop claiming, finish its work and sign off.
     pub drain: bool,
-    /// The cluster's clock when the answer was made.
+    /// The cluster's time when the response was created.
     pub server_time: Option<Instant>,
 }
 
-/// Body of `leases:revoke`: an operator takes leases away. Each counts as a lease loss.
+/// Request body of `leases:revoke`, with which an operator ends leases. Each counts as a lease loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RevokeLeases {
-    /// Leases to take away, at most 1,000.
+    /// Leases to revoke, at most 1,000.
     #[schema(required)]
     pub leases: Vec<RevokeItem>,
-    /// Why: for the audit log, and kept as the error of the attempts that end.
+    /// A reason for the audit log. It is also stored as the error of the attempts that end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// One lease to take away.
+/// One lease to revoke.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RevokeItem {
@@ -433,12 +434,12 @@ pub struct RevokeItem {
     /// Id of the execution.
     #[schema(required)]
     pub execution_id: String,
-    /// Only if this is its token; `null`: whatever lease it has.
+    /// Revoke the lease only if it has this fencing token. With `null`, revoke the execution's current lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fencing_token: Option<u64>,
 }
 
-/// Answer of `leases:revoke`: how many leases it ended.
+/// Response body of `leases:revoke`: how many leases it ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RevokeResult {
     /// Leases that were live and have ended.

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 pub use punctual_base::limits::*;
 
-/// One bound, as served by `GET /v1/limits`.
+/// One limit, as returned by `GET /v1/limits`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Limit {
     /// Its name, in snake_case, such as `payload_bytes`.
@@ -22,16 +22,16 @@ pub struct Limit {
     pub max: u64,
     /// What it counts: `bytes`, `items`, `ms`, `characters`, `levels`, `thousandths`, `percent`.
     pub unit: String,
-    /// What it bounds.
+    /// What the limit applies to.
     pub description: String,
 }
 
-/// Answer of `GET /v1/limits`.
+/// Response body of `GET /v1/limits`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Limits {
     /// All of them, in order of their names.
     pub limits: Vec<Limit>,
-    /// What a request means where it says nothing, by `Type.field` or `query.parameter`.
+    /// Default values of omitted fields and parameters, keyed by `Type.field` or `query.parameter`.
     #[serde(default)]
     pub defaults: BTreeMap<String, crate::Json>,
 }

@@ -10,7 +10,7 @@ use crate::Problem;
 pub struct Page<T> {
     /// The items, up to `page_size` of them.
     pub items: Vec<T>,
-    /// Give it back as `cursor` for the page that follows; `null`: this was the last one.
+    /// Pass this as `cursor` to get the next page; `null` on the last page.
     #[serde(default)]
     pub next_cursor: Option<String>,
 }
@@ -24,22 +24,22 @@ impl<T> Default for Page<T> {
     }
 }
 
-/// How much of an object is shown. What is whole carries no mark.
+/// How much of an object a response includes. Complete objects have no `view` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum View {
-    /// Without its payload: not to be written back.
+    /// Without the payload. An object in this view cannot be written back.
     Basic,
     /// With everything.
     Full,
 }
 
-/// What became of one item of a batch.
+/// The result of one item in a batch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ItemStatus {
     /// The HTTP status that the same request would have got alone.
     pub status: u16,
-    /// Why it was refused; `null` when it was not.
+    /// The error if the item was rejected, otherwise `null`.
     #[serde(default)]
     pub problem: Option<Problem>,
 }

@@ -21,7 +21,7 @@ pub struct Manifest {
     pub name: String,
     /// The body of the object's `PUT`, a `PolicySpec`, a `ProviderSpec`, or a job in the form of its provider.
     pub spec: Json,
-    /// The `Provider` that runs a schedule; left out: `native`, this scheduler. Changing it moves the schedule.
+    /// The `Provider` that runs a schedule. Default: `native`, this scheduler. Changing it moves the schedule.
     pub provider: Option<String>,
     /// A name by which policies select it, such as `prod`.
     pub class: Option<String>,
@@ -33,7 +33,7 @@ pub struct Manifest {
     pub orphan: Option<bool>,
     /// It is changed only if it has this version; 0: only if it is not managed yet.
     pub expected_version: Option<u64>,
-    /// At a provider: the job's name there; left out: one is made from `name`.
+    /// At a provider: the job's name there. Default: one is made from `name`.
     pub external_name: Option<String>,
     /// At a provider: the job is there and disabled.
     pub disabled: Option<bool>,
@@ -44,7 +44,7 @@ pub struct Manifest {
     pub ignore_fields: Option<Vec<String>>,
 }
 
-/// Asks what has to change so that a collection is as its manifests say.
+/// A request for the changes that would make a collection match its manifests.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CreatePlan {
@@ -57,11 +57,11 @@ pub struct CreatePlan {
     pub prune: Option<bool>,
     /// Prune even without manifests, or more than half of the collection.
     pub allow_mass_prune: Option<bool>,
-    /// How long a deletion is held before it is final; left out: 24 h.
+    /// How long a deletion is held before it is final. Default: 24 h.
     pub hold: Option<Span>,
     /// Take over objects that exist and are not managed.
     pub adopt: Option<bool>,
-    /// Allow what was rolled back.
+    /// Allow a version that was rolled back to be applied again.
     pub unpin: Option<bool>,
     /// Where the manifests came from, such as a commit. Not part of the hash.
     pub source_ref: Option<String>,
@@ -75,11 +75,11 @@ pub struct CreateRollback {
     pub plan: Option<String>,
     /// One resource, such as `Schedule/billing/close-day`.
     pub resource: Option<String>,
-    /// The version of `resource` to go back to; left out: the previous one.
+    /// The version of `resource` to go back to. Default: the previous one.
     pub version: Option<u64>,
 }
 
-/// Body of an approval, a rejection or an apply.
+/// Request body of an approval, a rejection or an apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PlanDecision {
@@ -96,9 +96,9 @@ pub struct PlanDecision {
 pub struct Attribution {
     /// Name of their token.
     pub by: String,
-    /// When.
+    /// When the action was taken.
     pub at: Instant,
-    /// Why, in their words.
+    /// The reason that the user gave.
     pub reason: Option<String>,
 }
 
@@ -110,9 +110,9 @@ pub struct Plan {
     pub plan_id: String,
     /// SHA-256 of what it does.
     pub plan_hash: String,
-    /// Whose resources it changes.
+    /// The collection that the plan changes.
     pub collection: String,
-    /// Where it stands, by its latest evaluation.
+    /// The plan's status at its latest evaluation.
     pub status: PlanStatus,
     /// That status in a sentence, with what to do.
     pub detail: String,
@@ -130,19 +130,20 @@ pub struct Plan {
     pub change_count: u32,
     /// Changes that are carried out.
     pub applied_count: u32,
-    /// Of a plan with more than 1,000 changes. They share its approvals, and are applied in order.
+    /// The parts of a plan with more than 1,000 changes. They share its approvals and are applied in order.
     pub children: Vec<ChildPlan>,
     /// Version of the set of policies by which it was evaluated.
     pub policy_version: u64,
-    /// What policies say of it, the gravest first.
+    /// Policy findings, most severe first.
     pub findings: Vec<PolicyFinding>,
     /// The latest approval of each approver.
     pub approvals: Vec<Attribution>,
-    /// Who ended it.
+    /// Who rejected the plan.
     pub rejected: Option<Attribution>,
-    /// Only in the answer that creates it: the first page of its changes.
+    /// The first page of changes. Present only in the response that creates the plan.
     pub changes: Vec<PlanChange>,
-    /// Only in that answer: the first 1,000 resources that have no manifest and stay, being protected or not pruned.
+    /// The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off. Present only
+    /// in the response that creates the plan.
     pub kept: Vec<String>,
 }
 
@@ -192,7 +193,7 @@ pub struct PlanField {
 pub struct ResourceSpec {
     /// Kind and name, such as `Schedule/billing/close-day`.
     pub resource: String,
-    /// Never used again.
+    /// A unique id that is never reused.
     pub resource_id: String,
     /// Its owner; `null` for queues and policies.
     pub tenant: Option<String>,
@@ -200,7 +201,7 @@ pub struct ResourceSpec {
     pub collection: String,
     /// Its manifest, without defaults. `spec` is `null` for a schedule or a provider if the token does not see payloads.
     pub desired_state: Manifest,
-    /// Changes by plans, from 1.
+    /// The version, from 1. It increases when a plan changes the resource.
     pub version: u64,
     /// SHA-256 of `desired_state`.
     pub spec_hash: String,
@@ -210,7 +211,7 @@ pub struct ResourceSpec {
     pub policy_version: u64,
     /// Who applied it.
     pub updated: Attribution,
-    /// It was pruned, and is deleted then.
+    /// When this pruned resource will be deleted.
     pub held_until: Option<Instant>,
     /// The first forced edit of this version; `null`: there was none.
     pub drift: Option<Attribution>,

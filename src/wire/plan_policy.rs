@@ -11,13 +11,13 @@ use crate::{ChangeAction, Instant, PolicyStatus, ResourceKind, RuleEffect, Span}
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PolicySpec {
-    /// Left out: `active`.
+    /// Default: `active`.
     pub status: Option<PolicyStatus>,
-    /// Until then the previous version holds; left out: it takes effect at once.
+    /// When this version takes effect; the previous version applies until then. Default: at once.
     pub effective_at: Option<Instant>,
-    /// The changes that it is about; left out: all.
+    /// The changes that the policy applies to. Default: all.
     pub scope: Option<PolicyScope>,
-    /// What must be true of them.
+    /// The rules that changes in scope must satisfy.
     pub rules: Option<PolicyRules>,
 }
 
@@ -61,17 +61,17 @@ pub struct PolicyRules {
     pub denied_commands: Option<Vec<String>>,
     /// Changes are applied only while one of them is open.
     pub windows: Option<Vec<ChangeWindow>>,
-    /// Most resources in scope that one collection may have.
+    /// Maximum number of resources in scope that one collection may have.
     pub max_resources: Option<u64>,
-    /// Most changes of one plan.
+    /// Maximum number of changes of one plan.
     pub max_changes: Option<u64>,
-    /// Most deletions and releases of one plan.
+    /// Maximum number of deletions and releases of one plan.
     pub max_deletes: Option<u64>,
-    /// Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more.
+    /// Maximum percentage of the collection's resources in scope that one plan can update or prune, if there are ten or more.
     pub max_percent: Option<u64>,
     /// Who has to approve.
     pub approvers: Option<Approvers>,
-    /// Most concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`.
+    /// Maximum number of concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`.
     pub max_in_flight: Option<BTreeMap<String, u32>>,
 }
 
@@ -80,7 +80,7 @@ pub struct PolicyRules {
 pub struct ChangeWindow {
     /// When it opens.
     pub cron: String,
-    /// In which `cron` is read; left out: UTC.
+    /// The time zone for `cron`. Default: UTC.
     #[serde(default)]
     pub time_zone: Option<String>,
     /// How long it stays open.
@@ -91,13 +91,13 @@ pub struct ChangeWindow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Approvers {
-    /// Globs of names of tokens; left out: every operator and admin. A minted token counts as the one that minted it.
+    /// Globs that match the approvers' token names. Default: every operator and admin. A derived token counts as its parent.
     pub group: Option<Vec<String>>,
-    /// How many of them; left out: 1.
+    /// Number of approvals required. Default: 1.
     pub count: Option<u32>,
     /// The plan's author may be one of them.
     pub allow_author: Option<bool>,
-    /// How long an approval counts; left out: 24 h.
+    /// How long an approval counts. Default: 24 h.
     pub expires_after: Option<Span>,
     /// Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied.
     pub only_over_limits: Option<bool>,
@@ -117,11 +117,11 @@ pub struct PolicyVersion {
     pub effective_at: Instant,
     /// The changes that it is about.
     pub scope: PolicyScope,
-    /// What must be true of them.
+    /// The rules that changes in scope must satisfy.
     pub rules: PolicyRules,
 }
 
-/// What one rule says of a plan.
+/// The result of checking a plan against one rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PolicyFinding {
@@ -147,11 +147,11 @@ pub struct PolicyFinding {
 pub struct TestPolicy {
     /// It is taken as active, whatever its status.
     pub spec: PolicySpec,
-    /// How many plans; left out: 20.
+    /// How many plans. Default: 20.
     pub last: Option<u32>,
 }
 
-/// Answer of a test of a policy.
+/// Response body of a test of a policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TestedPlans {
@@ -163,10 +163,10 @@ pub struct TestedPlans {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TestedPlan {
-    /// Which.
+    /// Id of the plan.
     pub plan_id: String,
-    /// Whose resources it changes.
+    /// The collection that the plan changes.
     pub collection: String,
-    /// The gravest first; none: it would have passed.
+    /// Findings, most severe first. Empty if the plan would have passed.
     pub findings: Vec<PolicyFinding>,
 }

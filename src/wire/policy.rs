@@ -15,11 +15,11 @@ pub struct RetryPolicy {
     pub initial_backoff: Option<Span>,
     /// Factor by which the delay grows with each attempt: 1 to 100.
     pub multiplier: Option<f64>,
-    /// Bound of the delay, jitter included; at most 30 days.
+    /// Maximum delay, including jitter; at most 30 days.
     pub max_backoff: Option<Span>,
     /// Part of the delay that jitter may take off or add: 0 to 1.
     pub jitter: Option<f64>,
-    /// No new attempt later than this after the first lease; `null`: no bound.
+    /// No new attempt later than this after the first lease; `null`: no limit.
     pub max_elapsed: Option<Span>,
     /// Lease losses in a row that make the execution a dead letter (`poison`): 1 to 1,000.
     pub max_lease_losses: Option<u32>,
@@ -27,7 +27,7 @@ pub struct RetryPolicy {
     pub non_retryable: Option<Vec<String>>,
 }
 
-/// Bounds on how long an execution may take; the first one reached decides. `null`: no bound.
+/// Time limits for an execution. The first one reached applies. `null`: no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Timeouts {
@@ -39,17 +39,18 @@ pub struct Timeouts {
     pub total: Option<Span>,
 }
 
-/// The misfire policy of a schedule.
+/// How a schedule handles occurrences that it missed, for example during an outage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct MisfirePolicy {
-    /// Which occurrences of a gap run.
+    /// Which of the missed occurrences run.
     pub policy: Option<Misfire>,
-    /// Lateness of the oldest undecided occurrence above which the policy takes the gap; not below the failover bound.
+    /// The policy applies when the oldest unprocessed occurrence is later than this. Must not be shorter than the failover time
+    /// limit.
     pub threshold: Option<Span>,
-    /// How far back misfires still run; `null`: no bound for `fire_latest`, 24 hours for `fire_all`.
+    /// How far back misfires still run; `null`: no limit for `fire_latest`, 24 hours for `fire_all`.
     pub catch_up_window: Option<Span>,
-    /// Most executions created for one gap, 1 to 10,000. For `fire_all` only.
+    /// Maximum number of executions created for one period of missed occurrences, 1 to 10,000. For `fire_all` only.
     pub catch_up_max: Option<u32>,
     /// Occurrences created in a span while catching up, as `count/unit` with unit `s`, `m` or `h`. For `fire_all`
     /// only.
@@ -65,11 +66,11 @@ pub enum Overlap {
     Allow,
     /// Record a skip with the blocker.
     Skip,
-    /// Keep one for later, the first that comes; it starts when nothing else of the schedule is open.
+    /// Buffer the first new occurrence. It starts when the schedule has no other open execution.
     BufferOne,
     /// Keep up to `buffer` for later; they run one after the other.
     Buffer,
-    /// Ask what runs to stop; the newest one starts when that has ended.
+    /// Ask the running execution to stop, and start the newest occurrence when it has ended.
     CancelRunning,
 }
 
@@ -77,7 +78,7 @@ pub enum Overlap {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BufferDrop {
-    /// The one that comes.
+    /// The new occurrence.
     #[default]
     Newest,
     /// The one that has waited longest.
@@ -90,9 +91,9 @@ pub enum BufferDrop {
 pub struct OverlapPolicy {
     /// What happens to the new occurrence.
     pub policy: Option<Overlap>,
-    /// Most open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`.
+    /// Maximum number of open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`.
     pub max_open: Option<u32>,
-    /// Most occurrences kept for later. For `buffer` only, where it is 10 when left out.
+    /// Maximum number of occurrences kept for later. For `buffer` only, where it is 10 when left out.
     pub buffer: Option<u32>,
     /// Which one is skipped when the buffer is full. For `buffer` only, where it is `newest` when left out.
     pub drop: Option<BufferDrop>,
@@ -106,7 +107,7 @@ pub struct OnCompleted {
     pub keep_for: Option<Span>,
 }
 
-/// What is caught up of a pause.
+/// Which occurrences missed during a pause run on resume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CatchUp {
@@ -124,7 +125,7 @@ pub enum CatchUp {
 pub struct Paused {
     /// Who asked: a name, `anonymous`, or `schedule` when a schedule paused itself.
     pub by: String,
-    /// Why, in their words.
+    /// The reason that the user gave.
     #[serde(default)]
     pub reason: Option<String>,
     /// When it was paused.
@@ -141,7 +142,7 @@ pub struct Rate {
     pub count: u32,
     /// Length of time that `count` belongs to: 1 ms to 24 h.
     pub per: Span,
-    /// Grants allowed at one instant after a rest: 1 to 1,000,000.
+    /// Maximum number of grants at once after an idle period: 1 to 1,000,000.
     #[serde(default)]
     pub burst: Option<u32>,
 }

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::{Instant, NextOccurrence, RetryPolicy, Rule, Warning};
 
-/// Body of `schedules:preview`: a rule whose times are wanted.
+/// Request body of `schedules:preview`: the rule to preview.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Preview {
@@ -26,7 +26,7 @@ pub struct Preview {
     pub tenant: Option<String>,
 }
 
-/// Answer of `schedules:preview`: when the rule would fire, and how it was read.
+/// Response body of `schedules:preview`: when the rule would fire, and how it was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PreviewResult {
@@ -36,7 +36,7 @@ pub struct PreviewResult {
     pub exhausted: bool,
     /// The rule in words.
     pub description: String,
-    /// What in the rule may surprise.
+    /// Warnings about behaviour of the rule that may be unexpected.
     pub warnings: Vec<Warning>,
     /// The cron expression as understood: weekdays by name, `H` resolved. `null` for other rules.
     pub expression: Option<String>,
@@ -46,7 +46,7 @@ pub struct PreviewResult {
     pub tzdata: String,
 }
 
-/// Answer of `/v1/upcoming`: what comes next.
+/// Response body of `/v1/upcoming`: what comes next.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct UpcomingOccurrences {
@@ -94,7 +94,7 @@ pub struct ZoneChange {
     pub to: String,
 }
 
-/// Answer of `…/{schedule}/next`.
+/// Response body of `…/{schedule}/next`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct NextOccurrences {
@@ -120,7 +120,7 @@ pub struct PlannedOccurrence {
     pub local: String,
 }
 
-/// Body of `retries:preview`: a policy whose delays are wanted.
+/// Request body of `retries:preview`: a policy whose delays are wanted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetryPreview {
@@ -131,7 +131,7 @@ pub struct RetryPreview {
     pub count: Option<u32>,
 }
 
-/// Answer of `retries:preview`: the pause after each failed attempt.
+/// Response body of `retries:preview`: the pause after each failed attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetryPreviewResult {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// An error answer (`application/problem+json`).
+/// An error response (`application/problem+json`).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
     /// A URI reference that names the code, below `/docs`.
@@ -33,17 +33,17 @@ pub struct Problem {
     /// Revision of the object now, for `revision_mismatch` and `already_exists`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current_revision: Option<String>,
-    /// The execution in the way, for `overlap` and `unique_key_held`; for `idempotency_conflict` the one that the key's
-    /// first request was answered with.
+    /// The blocking execution, for `overlap` and `unique_key_held`. For `idempotency_conflict`, the execution that the key's
+    /// first request returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocker: Option<String>,
     /// The quota that is used up, for `quota_exceeded`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<String>,
-    /// Value of the limit that was met.
+    /// The value of the limit that was reached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
-    /// What is in use, or what was sent, where a limit was met.
+    /// The current usage, or the value sent, when a limit was reached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<u64>,
     /// What the limit belongs to: `cluster`, `tenant`, `queue` or `request`.
@@ -51,7 +51,7 @@ pub struct Problem {
     pub scope: Option<String>,
 }
 
-/// One wrong place in a request.
+/// An error in one field of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FieldError {
     /// JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`.

@@ -9,31 +9,31 @@ use crate::{Brake, BrakeState, Instant, Json, LeaseRef, ProviderType, Rate, Send
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ProviderSpec {
-    /// What it is.
+    /// The type of the provider.
     #[serde(rename = "type")]
     #[schema(required)]
     pub kind: Option<ProviderType>,
     /// The cluster that it is part of, for caps of policies.
     pub cluster: Option<String>,
-    /// In which it reads cron expressions; left out: UTC.
+    /// The time zone in which the provider evaluates cron expressions. Default: UTC.
     pub time_zone: Option<String>,
-    /// Most steps at once; left out: 4.
+    /// Maximum number of steps at once. Default: 4.
     pub max_in_flight: Option<u32>,
-    /// How many attempts may begin in a span of time; left out: no bound.
+    /// How many attempts may begin in a span of time. Default: no limit.
     pub rate: Option<Rate>,
-    /// How long a call may take; left out: 10 s.
+    /// How long a call may take. Default: 10 s.
     pub send_deadline: Option<Span>,
-    /// How long after that it may still take effect or become visible; left out: 5 s.
+    /// How long after `send_deadline` a request may still take effect or become visible. Default: 5 s.
     pub settle: Option<Span>,
-    /// How long a call may be repeated with its token; left out: always, because writes are idempotent.
+    /// How long a call may be repeated with its token. Default: always, because writes are idempotent.
     pub token_ttl: Option<Span>,
-    /// How long an outcome may stay unknown before the resource is quarantined; left out: 30 min.
+    /// How long an outcome may stay unknown before the resource is quarantined. Default: 30 min.
     pub unknown_budget: Option<Span>,
-    /// Time between two scans; left out: 5 min.
+    /// Time between two scans. Default: 5 min.
     pub scan_every: Option<Span>,
-    /// How long a move from or to it keeps the old job; left out: 10 min.
+    /// How long a move from or to it keeps the old job. Default: 10 min.
     pub soak: Option<Span>,
-    /// The brake of its queue; left out: one with the defaults.
+    /// The circuit breaker of the provider's queue. Default: a circuit breaker with default settings.
     pub breaker: Option<Brake>,
 }
 
@@ -43,14 +43,14 @@ pub struct ProviderSpec {
 pub struct ProviderInstance {
     /// The `name` of its manifest.
     pub name: String,
-    /// What it is.
+    /// The type of the provider.
     #[serde(rename = "type")]
     pub kind: ProviderType,
     /// Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there.
     pub settings: ProviderSpec,
     /// Name of its queue, and of the schedule of its scans in the tenant `sys`.
     pub queue: String,
-    /// The state of its brake; `null`: it has none.
+    /// The state of the provider's circuit breaker; `null` if it has none.
     pub breaker: Option<BrakeState>,
     /// Its queue is paused.
     pub paused: bool,
@@ -62,13 +62,13 @@ pub struct ProviderInstance {
     pub scan_error: Option<String>,
     /// Jobs without a manifest in its last complete scan.
     pub unmanaged: u64,
-    /// Calls that were allowed, since it was created.
+    /// Number of requests authorised since the provider was created.
     pub sent_total: u64,
-    /// Those that it throttled.
+    /// Number of requests that the provider throttled.
     pub throttled_total: u64,
-    /// Those whose answer was lost, and whose outcome an observation told.
+    /// Number of requests whose response was lost and whose outcome was later observed.
     pub resolved_total: u64,
-    /// Time from these calls to these observations, in sum.
+    /// Total time from those requests to their observations.
     pub resolved_total_ms: u64,
     /// What to do; `null`: nothing.
     pub action: Option<String>,
@@ -81,7 +81,7 @@ pub struct ProviderJob {
     /// Its name at the provider.
     #[schema(required)]
     pub name: String,
-    /// Its definition, in the form of a manifest's `spec`. In answers `null` if the token does not see payloads.
+    /// The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read payloads.
     pub spec: Json,
     /// Whether it is switched on.
     #[schema(required)]
@@ -126,24 +126,24 @@ pub struct StepReport {
     pub absent: Option<bool>,
     /// Why it could not be read.
     pub error: Option<String>,
-    /// In the second report: what came of the call before this observation.
+    /// In the second report: the outcome of the request that preceded this observation.
     pub sent: Option<SendResult>,
     /// Name and version of the adapter.
     pub adapter_version: Option<String>,
 }
 
-/// What came of one call.
+/// The outcome of one request to a provider.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SendResult {
     /// If in doubt, `unknown`.
     #[schema(required)]
     pub outcome: SendOutcome,
-    /// The provider's answer, or the error. The audit log gets only its hash.
+    /// The provider's response or error. The audit log stores only its hash.
     pub detail: Option<String>,
     /// The provider's id of the request.
     pub request_id: Option<String>,
-    /// With `throttled`: the whole provider rests so long, at most an hour. Left out: only this step waits.
+    /// With `throttled`: how long to pause all requests to the provider, at most an hour. If omitted, only this step waits.
     pub retry_after_ms: Option<u64>,
 }
 
@@ -155,7 +155,7 @@ pub struct StepAnswer {
     pub send: Option<Mutation>,
 }
 
-/// One call that a worker may make. It is on record as possibly applied.
+/// One request that a worker may send to a provider. It is recorded as possibly applied.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Mutation {
@@ -171,11 +171,11 @@ pub struct Mutation {
     pub owner: String,
     /// The version of the resource.
     pub version: u64,
-    /// Keep it, also after a deletion, and refuse lower ones. A repeat has the same.
+    /// A fencing value. Store it, even after a deletion, and reject lower values. A retry has the same value.
     pub fence: u64,
     /// Idempotency token, 32 hexadecimal digits. Calls with one token differ only in `deadline_ms`.
     pub token: String,
-    /// Give the call up so long after the report was sent.
+    /// Abandon the request this long after sending the report.
     pub deadline_ms: u64,
 }
 
@@ -195,11 +195,11 @@ pub struct ScanReport {
     pub error: Option<String>,
 }
 
-/// What the server made of a scan.
+/// The server's evaluation of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ScanAnswer {
-    /// It moved the watermark.
+    /// Whether the scan was complete and advanced the watermark.
     pub complete: bool,
     /// Resources that look changed, and are observed one by one now.
     pub suspects: u64,

@@ -7,9 +7,9 @@ use utoipa::ToSchema;
 
 use crate::{Instant, Paused, QueueOrder, Rate, RetryPolicy, Span, Timeouts};
 
-/// How long final executions are kept at least; `null`: the cluster's default. History is dropped in whole classes, so a
-/// span counts as the next of 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d and 400 d. How long an execution is kept is
-/// settled when it ends: a later change, shorter or longer, does not touch what has ended already.
+/// Minimum time to keep finished executions; `null` means the cluster's default. A duration is rounded up to 1 h, 6 h, 1 d, 3 d,
+/// 7 d, 14 d, 30 d, 90 d, 180 d or 400 d. Retention is fixed when an execution finishes, so later changes do not affect finished
+/// executions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct QueueRetention {
@@ -21,28 +21,29 @@ pub struct QueueRetention {
     pub dead_lettered: Option<Span>,
 }
 
-/// A named line of work, served by workers of every tenant.
+/// A named queue of executions, which tenants share.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Queue {
     /// Its name; must equal the one in the path.
     pub queue: Option<String>,
-    /// Most executions that are waiting or ready; for one more, submitting is refused and an occurrence is skipped.
-    /// `null`: no bound.
+    /// Maximum number of waiting or ready executions. At the limit, submissions are rejected and occurrences are skipped. `null`:
+    /// no limit.
     pub max_pending: Option<u64>,
-    /// Most live leases; the rest waits. `null`: no bound.
+    /// Maximum number of concurrent leases; other executions wait. `null`: no limit.
     pub max_leased: Option<u64>,
-    /// How many leases may be granted in a span of time; the rest waits. `null`: no bound.
+    /// Rate limit for granting leases; other executions wait. `null`: no limit.
     pub rate: Option<Rate>,
     /// Which ready execution is granted first.
     pub order: Option<QueueOrder>,
-    /// Waiting so long counts as one priority more, without an upper end. `null`: a higher priority always goes first.
+    /// An execution gains one priority level each time it has waited this long, without a cap. With `null`, a higher priority
+    /// always goes first.
     pub ageing: Option<Span>,
-    /// `max_leased` for each concurrency key that has none of its own. `null`: no bound.
+    /// `max_leased` for each concurrency key that has none of its own. `null`: no limit.
     pub max_leased_per_key: Option<u32>,
-    /// Settings for work that names none of its own.
+    /// Default settings for submissions and schedules in this queue.
     pub defaults: Option<QueueDefaults>,
-    /// Weights of tenants in this queue, 1 to 10,000; others have their own.
+    /// Weights of tenants in this queue, 1 to 10,000. Tenants not listed use their own weight.
     pub weights: Option<BTreeMap<String, u32>>,
     /// Tenants that may use it; `null`: all.
     pub allowed_tenants: Option<Vec<String>>,
@@ -50,30 +51,31 @@ pub struct Queue {
     pub retention: Option<QueueRetention>,
     /// Opaque; the ETag. Checked in a request if present.
     pub revision: Option<String>,
-    /// What the server knows of it; ignored in a request.
+    /// Current status, set by the server and ignored in requests.
     #[schema(read_only)]
     pub status: Option<QueueStatus>,
 }
 
-/// What a submission, or a schedule when it is written, gets for a field that it leaves out. What exists does not change.
+/// Defaults for fields that a submission or a schedule omits. They apply at write time, so existing executions and schedules do
+/// not change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct QueueDefaults {
     /// 0 to 9; 9 goes first.
     pub priority: Option<u8>,
-    /// Taken as a whole, by work without any `retry`.
+    /// Default retry policy. Used only if `retry` is omitted entirely; fields are not merged.
     pub retry: Option<RetryPolicy>,
-    /// Taken as a whole, by work without any `timeouts`.
+    /// Default timeouts. Used only if `timeouts` is omitted entirely; fields are not merged.
     pub timeouts: Option<Timeouts>,
 }
 
-/// What the server knows of a queue.
+/// The current status of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct QueueStatus {
     /// Who paused it, when and why; `null`: it is not paused.
     pub paused: Option<Paused>,
-    /// When it came into being.
+    /// When the queue was created.
     pub created_at: Option<Instant>,
     /// Open executions of all tenants.
     pub backlog: Backlog,
@@ -85,7 +87,8 @@ pub struct QueueStatus {
 pub struct Backlog {
     /// Executions that are due later.
     pub waiting: u64,
-    /// Executions that are due and wait for a worker, or for a pause, a rate or a limit of their queue or tenant to let them go.
+    /// Executions that are due and are waiting for a worker, or are blocked by a pause, rate limit or other limit of their queue
+    /// or tenant.
     pub ready: u64,
     /// Ready, but held back by a concurrency key.
     pub parked: u64,
@@ -95,7 +98,7 @@ pub struct Backlog {
     pub backing_off: u64,
 }
 
-/// Answer of `…/stats`: how much waits in a queue, and for how long.
+/// Response body of `…/stats`: the size and age of a queue's backlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct QueueStats {
@@ -129,9 +132,9 @@ pub struct TenantStats {
 pub struct KeyLimits {
     /// The key; must equal the one in the path.
     pub key: Option<String>,
-    /// Its slots: each lease takes one, or its `key_slots`; the rest waits. `null`: no bound.
+    /// Number of slots. Each lease uses one, or its `key_slots`; other executions wait. `null`: no limit.
     pub max_leased: Option<u32>,
-    /// How many leases may be granted in a span of time; the rest waits. `null`: no bound.
+    /// Rate limit for granting leases; other executions wait. `null`: no limit.
     pub rate: Option<Rate>,
     /// Who paused it, when and why; `null`: it is not paused. Set by the server.
     #[schema(read_only)]
@@ -159,54 +162,54 @@ pub struct KindPause {
     pub paused: Option<Paused>,
 }
 
-/// Body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster.
+/// Request body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Pause {
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// When the pause ends by itself; not with `:resume`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Instant>,
-    /// Time in which grants come up to full speed, from 1 a second: from this resume, or from `until` of this pause.
+    /// Time over which the lease rate rises from 1 a second to full speed. It starts at this resume, or at this pause's `until`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ramp: Option<Span>,
 }
 
-/// Limits that hold beside all others, for a time or until they are lifted. `{}` lifts them, and ends a ramp.
+/// Temporary limits that apply in addition to all others, until they expire or are removed. `{}` removes them and ends any ramp.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Throttle {
-    /// Most live leases (of a key: slots); not for a kind. `null`: no bound.
+    /// Maximum number of concurrent leases (slots, for a key). Not available for a kind. `null`: no limit.
     pub max_leased: Option<u64>,
-    /// How many leases may be granted in a span of time. `null`: no bound.
+    /// How many leases may be granted in a span of time. `null`: no limit.
     pub rate: Option<Rate>,
-    /// When both end by themselves; `null`: never.
+    /// When the throttle expires; `null`: never.
     pub until: Option<Instant>,
-    /// What the server knows of it; ignored in a request.
+    /// Current status, set by the server and ignored in requests.
     #[schema(read_only)]
     pub status: Option<ThrottleStatus>,
 }
 
-/// What the server knows of a throttle.
+/// The current status of a throttle.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ThrottleStatus {
-    /// What it holds: `cluster`, `tenant`, `queue`, `kind` or `key`.
+    /// What is throttled: `cluster`, `tenant`, `queue`, `kind` or `key`.
     pub scope: String,
-    /// Which one; of a key `tenant/key`.
+    /// Name of the object; `tenant/key` for a concurrency key.
     pub name: String,
     /// When the ramp after a pause is over; `null`: there is none.
     pub ramp_ends_at: Option<Instant>,
 }
 
-/// Keeps an execution for some workers, for a time after each attempt is due. Then any worker may have it.
+/// Reserves an execution for preferred workers for a time after each attempt is due. After that, any worker can claim it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Preference {
-    /// Labels that those workers show, 1 to 32.
+    /// Labels that the preferred workers have, 1 to 32.
     pub labels: BTreeMap<String, String>,
-    /// How long it waits for one of them.
+    /// How long to wait for a preferred worker.
     pub wait: Option<Span>,
 }

@@ -11,12 +11,12 @@ use crate::{
     PastPolicy, Paused, Preference, RetryPolicy, Roll, SkipReason, Span, Timeouts, View,
 };
 
-/// A rule that produces executions. In a request only `rule` is required; what the server sets (`status`,
-/// `incarnation`, `generation`) is ignored there, and `revision` is checked if present.
+/// A rule that creates executions. Only `rule` is required in a request. Fields that the server sets (`status`, `incarnation`,
+/// `generation`) are ignored in requests, and `revision` is checked if present.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Schedule {
-    /// Name, unique in the tenant; must equal the one in the path. Minted by `POST` when left out.
+    /// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is omitted.
     pub schedule_id: Option<String>,
     /// Owner; must equal the one in the path.
     pub tenant: Option<String>,
@@ -24,23 +24,23 @@ pub struct Schedule {
     pub description: Option<String>,
     /// Name of the handler that a worker must have; default: the schedule's id.
     pub kind: Option<String>,
-    /// Name of the queue of its executions, which comes into being when first named.
+    /// The queue for the schedule's executions. A queue is created on first use.
     pub queue: Option<String>,
-    /// Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls.
+    /// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload: Option<Json>,
-    /// Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic view.
+    /// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpCall>,
     /// Priority of its executions, 0 to 9; 9 goes first.
     pub priority: Option<u8>,
     /// Limits how many executions with the same key run together in the tenant.
     pub concurrency_key: Option<String>,
-    /// Names and values to find it and its executions by, at most 32.
+    /// Labels for filtering the schedule and its executions, at most 32.
     pub labels: Option<BTreeMap<String, String>>,
-    /// Labels that a worker must show to get its executions, at most 32.
+    /// Labels that a worker must have to claim the schedule's executions, at most 32.
     pub requires: Option<BTreeMap<String, String>>,
-    /// Slots of its concurrency key that a lease takes; left out: one.
+    /// Number of slots of the concurrency key that one lease uses. Default: 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_slots: Option<u32>,
     /// Workers that get its executions first.
@@ -57,26 +57,26 @@ pub struct Schedule {
     pub past: Option<PastPolicy>,
     /// What happens when it will never fire again.
     pub on_completed: Option<OnCompleted>,
-    /// Final failures in a row after which it pauses itself; `null`: never.
+    /// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
     pub pause_after_failures: Option<u32>,
     /// How often and when a failed attempt of its executions is tried again.
     pub retry: Option<RetryPolicy>,
     /// How long its executions may take.
     pub timeouts: Option<Timeouts>,
-    /// What is told of it and of its executions, and to whom; empty or left out: nothing.
+    /// Notifications about the schedule and its executions. None if empty or omitted.
     pub notify: Option<Notify>,
-    /// Tells it from an earlier schedule of the same name. Set by the server.
+    /// Distinguishes the schedule from an earlier schedule with the same name. Set by the server.
     #[schema(read_only)]
     pub incarnation: Option<u64>,
-    /// Accepted changes of the definition, from 1. Set by the server.
+    /// Version of the definition, from 1. Set by the server.
     #[schema(read_only)]
     pub generation: Option<u64>,
-    /// Opaque; the ETag. In a request: only change what still has this revision.
+    /// The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches.
     pub revision: Option<String>,
-    /// `basic`: the payload was left out, so this cannot be written; read it with `?view=full`.
+    /// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view: Option<View>,
-    /// What the server knows of it; ignored in a request.
+    /// Current status, set by the server and ignored in requests.
     #[schema(read_only)]
     pub status: Option<ScheduleStatus>,
 }
@@ -91,13 +91,14 @@ pub struct Rule {
     /// A cron expression of five, six or seven fields, or an alias such as `@daily`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// Every so often, at least 1 s, in elapsed time from `anchor`.
+    /// A fixed interval of at least 1 s, measured in elapsed time from `anchor`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<Span>,
     /// The first occurrence of `every`; default: the creation instant in whole seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Instant>,
-    /// So long after the last open execution ended; the first one so long after the creation. Without jitter.
+    /// Fires this long after the last open execution ends, and for the first time this long after the schedule is created. No
+    /// jitter applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after_end: Option<Span>,
     /// RFC 5545 recurrence text, at most 8,000 bytes.
@@ -114,13 +115,13 @@ pub struct Rule {
     pub day_match: Option<DayMatch>,
     /// What happens to a local time that a clock change removes.
     pub dst_gap: Option<DstGap>,
-    /// Which pass of a local time that a clock change repeats fires.
+    /// Which instance fires when a clock change makes a local time occur twice.
     pub dst_overlap: Option<DstOverlap>,
-    /// No occurrence before it (inclusive).
+    /// The earliest time of an occurrence (inclusive).
     pub start_at: Option<Instant>,
-    /// No occurrence after it (inclusive).
+    /// The latest time of an occurrence (inclusive).
     pub end_at: Option<Instant>,
-    /// Most executions that the rule creates; then the schedule is completed.
+    /// Maximum number of executions that the rule creates; then the schedule is completed.
     pub max_occurrences: Option<u64>,
     /// Window after the nominal time over which due times are spread; at most 7 days.
     pub jitter: Option<Span>,
@@ -154,7 +155,7 @@ impl Rule {
     }
 }
 
-/// Where a schedule stands.
+/// The state of a schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ScheduleState {
@@ -167,7 +168,7 @@ pub enum ScheduleState {
     Completed,
 }
 
-/// What the server knows of a schedule.
+/// The current status of a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ScheduleStatus {
@@ -179,7 +180,7 @@ pub struct ScheduleStatus {
     pub completed_at: Option<Instant>,
     /// The next occurrence; `null`: none is planned.
     pub next: Option<NextOccurrence>,
-    /// How the execution that ended last ended.
+    /// The outcome of the most recently finished execution.
     pub last: Option<LastOutcome>,
     /// The last ten outcomes, newest first.
     pub recent: Vec<LastOutcome>,
@@ -195,9 +196,9 @@ pub struct ScheduleStatus {
     pub created_at: Option<Instant>,
     /// Last change of the definition.
     pub updated_at: Option<Instant>,
-    /// What in its rule may surprise.
+    /// Warnings about behaviour of the rule that may be unexpected.
     pub warnings: Vec<Warning>,
-    /// The next five occurrences, in the answer to a dry run only.
+    /// The next five occurrences. Present only in the response to a dry run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub upcoming: Vec<NextOccurrence>,
 }
@@ -229,19 +230,19 @@ pub struct LastOutcome {
     pub finished_at: Option<Instant>,
 }
 
-/// Open executions by state. They are shown for at most the first hundred; `total` is exact.
+/// Open executions by state. The counts by state cover at most the first 100; `total` is exact.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct OpenCounts {
     /// All open executions of the schedule.
     pub total: u64,
-    /// Those that are due later.
+    /// Executions that are due later.
     pub waiting: u64,
-    /// Those that may be leased now.
+    /// Executions that can be leased now.
     pub ready: u64,
-    /// Those that a worker has.
+    /// Executions that a worker is running.
     pub leased: u64,
-    /// Those that wait for their next attempt.
+    /// Executions that are waiting for their next attempt.
     pub backing_off: u64,
 }
 
@@ -261,41 +262,41 @@ pub struct Totals {
     pub skipped: BTreeMap<String, u64>,
 }
 
-/// Something in a rule that may surprise.
+/// A warning about behaviour of a rule that may be unexpected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Warning {
-    /// What it is about, in snake_case.
+    /// The type of the warning, in snake_case.
     pub code: String,
-    /// What it means, for people.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
-/// Body of `:pause` of a schedule.
+/// Request body of `:pause` of a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PauseSchedule {
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// When the pause ends by itself; left out: on resume only.
+    /// When the schedule resumes automatically. If omitted, it stays paused until resumed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Instant>,
 }
 
-/// Body of `:resume` of a schedule.
+/// Request body of `:resume` of a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ResumeSchedule {
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What is caught up of the pause.
+    /// Which occurrences missed during the pause to run.
     pub catch_up: Option<CatchUp>,
-    /// Most executions created for the pause, 1 to 60; for `catch_up: all`.
+    /// Maximum number of executions created for the pause, 1 to 60; for `catch_up: all`.
     pub catch_up_max: Option<u32>,
 }
 
-/// Answer of `:resume`: what became of the times of the pause.
+/// Response body of `:resume`: what happened to the occurrences during the pause.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ResumeResult {
     /// The schedule as it is now.
@@ -306,17 +307,17 @@ pub struct ResumeResult {
     pub skipped: u64,
 }
 
-/// Body of `:trigger`; may be left out.
+/// Request body of `:trigger`; optional.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TriggerSchedule {
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Instead of the schedule's payload; left out: the schedule's own.
+    /// Overrides the schedule's payload for this execution.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     pub payload: Option<Json>,
-    /// Instead of the schedule's overlap policy.
+    /// Overrides the schedule's overlap policy for this execution.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
 }
@@ -326,7 +327,7 @@ fn present<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<J
     Json::deserialize(deserializer).map(Some)
 }
 
-/// Answer of `:trigger`: the execution that it created.
+/// Response body of `:trigger`: the execution that it created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TriggerResult {
     /// The new execution; `null` in a dry run.
@@ -334,30 +335,30 @@ pub struct TriggerResult {
     pub execution_id: Option<String>,
 }
 
-/// Body of `schedules:batch`: at most 1,000, each as a `PUT` of its own (`schedule_id` required).
+/// Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a `schedule_id`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleBatch {
     /// The schedules, at most 1,000.
     pub items: Vec<Schedule>,
 }
 
-/// What became of one schedule of a batch.
+/// The result for one schedule in a batch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleResult {
     /// Name of the schedule.
     #[serde(default)]
     pub schedule_id: Option<String>,
-    /// `created`, `updated`, `unchanged`; `null` when refused.
+    /// `created`, `updated`, `unchanged`; `null` if rejected.
     #[serde(default)]
     pub outcome: Option<String>,
-    /// Its revision after the write; `null` when refused.
+    /// Its revision after the write; `null` if rejected.
     #[serde(default)]
     pub revision: Option<String>,
-    /// Status and, when refused, why.
+    /// The item's HTTP status, and the error if it was rejected.
     pub result: ItemStatus,
 }
 
-/// Answer of `schedules:batch`; each schedule has a result of its own.
+/// Response body of `schedules:batch`; each schedule has a result of its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleBatchResult {
     /// One for each schedule, in request order.
@@ -370,17 +371,17 @@ pub struct ScheduleBatchResult {
 pub struct Generation {
     /// Its number, from 1.
     pub generation: u64,
-    /// It is the definition in force.
+    /// Whether this is the current definition.
     pub current: bool,
-    /// When it came into force.
+    /// When this definition took effect.
     pub since: Option<Instant>,
-    /// The schedule's revision under it, as it last was.
+    /// The schedule's last revision with this definition.
     pub revision: String,
-    /// The definition. It has neither `status` nor `revision`, so that a `PUT` of it brings it back.
+    /// The definition, without `status` and `revision`. Send it in a `PUT` to restore it.
     pub schedule: Schedule,
 }
 
-/// What became of a nominal time.
+/// Whether an occurrence created an execution or was skipped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OccurrenceKind {
@@ -401,11 +402,11 @@ pub enum OccurrenceReason {
     Skipped(SkipReason),
 }
 
-/// One record of a schedule's ledger: an execution, or a run of nominal times that did not run for one reason.
+/// One record in a schedule's history: an execution, or consecutive occurrences that were skipped for the same reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct OccurrenceRecord {
-    /// What became of it.
+    /// Whether the record is an execution or a skip.
     pub kind: OccurrenceKind,
     /// The nominal time, or the first one of a run of skips; `null`: triggered by hand.
     pub nominal_at: Option<Instant>,
@@ -415,7 +416,7 @@ pub struct OccurrenceRecord {
     pub count: u64,
     /// `count` is a lower bound.
     pub at_least: bool,
-    /// Which schedule of that name.
+    /// Distinguishes the schedule from an earlier schedule with the same name.
     pub incarnation: Option<u64>,
     /// Why its execution was created; `triggered`: by hand.
     pub cause: Option<Cause>,
@@ -428,10 +429,10 @@ pub struct OccurrenceRecord {
     /// Why it did not run, or why its execution is final; `null` until then.
     #[schema(value_type = Option<OccurrenceReason>)]
     pub reason: Option<String>,
-    /// The open execution in the way, for `overlap`.
+    /// For `overlap`: the open execution that caused the skip.
     pub blocker: Option<String>,
-    /// The lost wall time, for `dst_gap`; of several, the first one.
+    /// For `dst_gap`: the first local time that did not exist.
     pub local: Option<String>,
-    /// The last one of several lost wall times.
+    /// The last local time that did not exist, if there were several.
     pub local_last: Option<String>,
 }

@@ -11,38 +11,38 @@ use crate::{Instant, Paused, QueueRetention, Rate};
 pub struct Tenant {
     /// Its name; must equal the one in the path.
     pub tenant: Option<String>,
-    /// Its share of the leases in a queue, against the weights of others: 1 to 10,000.
+    /// The tenant's share of a queue's leases, relative to other tenants' weights: 1 to 10,000.
     pub weight: Option<u32>,
-    /// Most live leases; the rest waits. `null`: no bound.
+    /// Maximum number of concurrent leases; other executions wait. `null`: no limit.
     pub max_leased: Option<u64>,
-    /// How many leases may be granted in a span of time; the rest waits. `null`: no bound.
+    /// Rate limit for granting leases; other executions wait. `null`: no limit.
     pub rate: Option<Rate>,
-    /// Most schedules; one more is refused. `null`: no bound.
+    /// Maximum number of schedules; creating more is rejected. `null`: no limit.
     pub schedules_max: Option<u64>,
-    /// Most open executions; for one more, submitting is refused and an occurrence is skipped. `null`: no bound.
+    /// Maximum number of open executions. At the limit, submissions are rejected and occurrences are skipped. `null`: no limit.
     pub open_executions_max: Option<u64>,
-    /// How long its final executions are kept where their queue does not say.
+    /// How long to keep the tenant's finished executions if their queue sets no retention.
     pub retention: Option<QueueRetention>,
     /// Opaque; the ETag. Checked in a request if present.
     pub revision: Option<String>,
-    /// What the server knows of it; ignored in a request.
+    /// Current status, set by the server and ignored in requests.
     #[schema(read_only)]
     pub status: Option<TenantStatus>,
 }
 
-/// What the server knows of a tenant.
+/// The current status of a tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TenantStatus {
     /// Who paused it, when and why; `null`: it is not paused.
     pub paused: Option<Paused>,
-    /// When it came into being.
+    /// When the tenant was created.
     pub created_at: Option<Instant>,
     /// The operation that is deleting it; `null`: none is.
     pub deletion: Option<String>,
 }
 
-/// What a tenant uses, beside its quotas.
+/// A tenant's usage and quotas.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TenantUsage {
@@ -50,14 +50,14 @@ pub struct TenantUsage {
     pub tenant: String,
     /// Schedules, completed ones too.
     pub schedules: u64,
-    /// Most schedules that it may have; `null`: no bound.
+    /// Maximum number of schedules that it may have; `null`: no limit.
     pub schedules_max: Option<u64>,
     /// Its executions that are not final.
     pub open_executions: u64,
-    /// Most open executions that it may have; `null`: no bound.
+    /// Maximum number of open executions that it may have; `null`: no limit.
     pub open_executions_max: Option<u64>,
     /// Live leases of its executions.
     pub leased: u64,
-    /// Most live leases that it may have; `null`: no bound.
+    /// Maximum number of live leases that it may have; `null`: no limit.
     pub max_leased: Option<u64>,
 }

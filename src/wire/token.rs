@@ -5,21 +5,21 @@ use utoipa::ToSchema;
 
 use crate::{Instant, Role, Span};
 
-/// A token as it is shown: never its secret.
+/// An API token, without its secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Token {
-    /// Its name; the audit log knows its holder by it.
+    /// The token's name, which identifies its holder in the audit log.
     pub token: String,
-    /// What it is for.
+    /// The token's roles.
     pub roles: Vec<Role>,
-    /// Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all.
+    /// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all.
     pub tenants: Option<Vec<String>>,
-    /// Queues that it reaches, in the same way; `null`: all.
+    /// Queues that the token can access, in the same format as `tenants`; `null` means all.
     pub queues: Option<Vec<String>>,
-    /// It shows payloads, results, progress and errors.
+    /// Whether the token can read payloads, results, progress and errors.
     pub payloads: bool,
-    /// The token that minted it, and ends it.
+    /// The token that this one was derived from. This token ends when its parent does.
     pub parent: Option<String>,
     /// When it was created.
     pub created_at: Option<Instant>,
@@ -29,33 +29,34 @@ pub struct Token {
     pub last_used_at: Option<Instant>,
 }
 
-/// Body of `POST /v1/tokens` and of `:mint`.
+/// Request body of `POST /v1/tokens` and of `:mint`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CreateToken {
-    /// Its name. `:mint` may leave it out, and draws one that begins with the name of the parent.
+    /// The token's name. Optional for `:mint`, which generates a name that starts with the parent's name.
     pub token: Option<String>,
-    /// What it is for. `:mint`: as the parent, if left out.
+    /// The token's roles. For `:mint`, the default is the parent's roles.
     pub roles: Option<Vec<Role>>,
-    /// Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all, or those of the parent.
+    /// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all, or the parent's tenants.
     pub tenants: Option<Vec<String>>,
-    /// Queues that it reaches, in the same way.
+    /// Queues that the token can access, in the same format as `tenants`.
     pub queues: Option<Vec<String>>,
     /// Show payloads, results, progress and errors to its holder (default: no).
     pub payloads: Option<bool>,
-    /// How long it holds; `null`: until it is revoked. `:mint`: 12 hours, and never longer than the parent.
+    /// How long the token is valid; `null` means until it is revoked. For `:mint`, the default is 12 hours, and the token never
+    /// outlives its parent.
     pub expires_in: Option<Span>,
 }
 
-/// Body of `:rotate`: what becomes of the former secret.
+/// Request body of `:rotate`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RotateToken {
-    /// How long it still holds, so that programs can change over (default: one hour).
+    /// How long the old secret stays valid, so that clients can switch. Default: one hour.
     pub keep_old: Option<Span>,
 }
 
-/// A token with its secret, which is told this once.
+/// A token with its secret. The secret is shown only once.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewToken {
     /// What to send: `Authorization: Bearer …`. Nobody can read it again.

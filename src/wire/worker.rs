@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// A worker seen since the present leader took office.
+/// A worker seen since the current leader was elected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Worker {
@@ -21,9 +21,9 @@ pub struct Worker {
     pub last_seen_at: Option<Instant>,
     /// Live leases it holds.
     pub leased: u32,
-    /// Its claims that wait for work now.
+    /// Number of the worker's claims that are waiting for work.
     pub polling: u32,
-    /// It was told to claim no more.
+    /// Whether the worker was asked to stop claiming.
     pub draining: bool,
     /// Labels of its last claim.
     pub labels: BTreeMap<String, String>,
@@ -31,11 +31,11 @@ pub struct Worker {
     pub kinds: Option<Vec<String>>,
 }
 
-/// Answer to a sign-off.
+/// The response to a worker's sign-off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignedOff {
     /// Id of the worker.
     pub worker_id: String,
-    /// Leases given back; they spend no attempt.
+    /// Number of leases released. They do not count as attempts.
     pub released: u32,
 }

@@ -37,7 +37,7 @@ words! {
         Release: "release",
     }
 
-    /// Whether a policy counts.
+    /// Whether a policy is evaluated and enforced.
     enum PolicyStatus = Active {
         /// Stored, not evaluated.
         Draft: "draft",
@@ -49,7 +49,7 @@ words! {
         Retired: "retired",
     }
 
-    /// What a rule means for a plan, the gravest first.
+    /// The effect of a rule on a plan, most severe first.
     enum RuleEffect = Deny {
         /// It cannot be applied.
         Deny: "deny",
@@ -59,7 +59,7 @@ words! {
         Approval: "approval",
     }
 
-    /// Where a plan stands.
+    /// The status of a plan.
     enum PlanStatus = Draft {
         /// Its upload was interrupted; plan again.
         Draft: "draft",
@@ -77,11 +77,11 @@ words! {
         Applying: "applying",
         /// All of its changes are applied.
         Succeeded: "succeeded",
-        /// Something that it changes was changed by others.
+        /// A resource in the plan has changed since the plan was created.
         Stale: "stale",
         /// It was not applied in time.
         Expired: "expired",
-        /// Somebody ended it.
+        /// A user rejected the plan.
         Rejected: "rejected",
     }
 }

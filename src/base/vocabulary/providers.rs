@@ -53,7 +53,7 @@ words! {
         Undo: "undo",
     }
 
-    /// Where an operation on a resource stands.
+    /// The status of an operation on a resource.
     enum StepStatus = Queued {
         /// Its step waits for a worker, or for its time.
         Queued: "queued",
@@ -61,7 +61,7 @@ words! {
         Blocked: "blocked",
         /// A worker is calling the provider.
         Sending: "sending",
-        /// A call may have taken effect; an observation will tell.
+        /// A request may have taken effect; the next observation will show whether it did.
         Unknown: "unknown",
         /// Every step is verified.
         Succeeded: "succeeded",
@@ -75,7 +75,7 @@ words! {
     enum BlockedBy {
         /// A cap on concurrent mutations, or the provider's own rate limit.
         Limit: "limit",
-        /// The provider's brake.
+        /// The provider's circuit breaker.
         Breaker: "breaker",
         /// The provider cannot be read.
         Connection: "connection",
@@ -91,7 +91,7 @@ words! {
         DueTime: "due_time",
     }
 
-    /// What came of a call to a provider.
+    /// The outcome of a request to a provider.
     enum SendOutcome = Unknown {
         /// Anything but the others: a time-out, a reset, a 5xx, a lost COMMIT.
         Unknown: "unknown",
@@ -143,9 +143,9 @@ words! {
         Drift: "drift",
     }
 
-    /// Whether a resource is as its manifest says.
+    /// Whether a resource matches its manifest.
     enum SyncState = InSync {
-        /// It is.
+        /// The resource matches its manifest.
         InSync: "in_sync",
         /// An operation is under way.
         Pending: "pending",
