@@ -1,4 +1,4 @@
-# Three nodes on one machine, to look at. They share its fate: for a cluster that survives a machine, run one node on each.
+# A three-node demo cluster on one machine. To survive a machine failure, run each node on a separate machine.
 #   echo "PUNCTUAL_PEER_SECRET=$(openssl rand -hex 32)" > .env
 #   echo "punctual_$(openssl rand -hex 32)" > admin-token && chmod 644 admin-token
 #   docker compose up -d

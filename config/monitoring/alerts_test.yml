@@ -31,8 +31,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: page }
             exp_annotations:
-              summary: No node of Punctual answers
-              description: Nothing fires and no work is handed out. Look at the nodes, or at the scraping.
+              summary: No Punctual node is responding
+              description: No schedule fires and workers get no work. Check the nodes and the Prometheus scrape configuration.
   - name: jobs fail for good
     interval: 15s
     input_series:
@@ -43,8 +43,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: ticket, queue: mail }
             exp_annotations:
-              summary: Jobs of queue mail failed for good
-              description: "`punctual execution dead-letters` counts them by what went wrong."
+              summary: Jobs in queue mail failed permanently
+              description: "`punctual execution dead-letters` lists the failed jobs, grouped by error."
   - name: a member that never catches up
     interval: 15s
     input_series:
@@ -55,8 +55,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: page, instance: a, node: "3" }
             exp_annotations:
-              summary: Node 3 has not caught up for minutes
-              description: It is down, cut off or too slow. One more failure may stop the cluster.
+              summary: Node 3 has been behind the leader for several minutes
+              description: The node is down, unreachable or too slow. One more failure may stop the cluster.
   - name: trouble in the control plane alerts only when it lasts
     interval: 1m
     input_series:

@@ -189,7 +189,7 @@ async function run({ url, method, headers, body }, result) {
       el("details", {}, el("summary", {}, "Headers"), el("pre", {}, head)),
     );
   } catch (error) {
-    result.replaceChildren(el("p", { class: "bad" }, "The node did not answer: " + error.message));
+    result.replaceChildren(el("p", { class: "bad" }, "The node did not respond: " + error.message));
   }
 }
 
