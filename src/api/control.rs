@@ -51,7 +51,7 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
         };
         if !call.rights.may(right) {
             let detail = format!(
-                "the plan changes a {}; applying it takes a token with the role {role}",
+                "the plan changes a {}; applying it needs a token with the role {role}",
                 kind.as_str()
             );
             return Err(Error::new(Code::Forbidden, detail));
@@ -70,7 +70,7 @@ pub(crate) fn forced(call: &Call, command: Command) -> Result<Command, Error> {
         Some(write) if call.rights.may(Right::Administer) => Ok(ForceWrite { write }.into()),
         Some(_) => Err(Error::new(
             Code::Forbidden,
-            "force bypasses policies and approvals, so it takes a token with the role admin",
+            "force bypasses policies and approvals, so it needs a token with the role admin",
         )),
     }
 }

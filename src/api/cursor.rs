@@ -78,16 +78,16 @@ impl ListQuery {
         let (list, filters, position) = decode(cursor).ok_or_else(|| {
             Error::new(
                 Code::InvalidCursor,
-                "the cursor is not one that this API gave out; begin again without it",
+                "the cursor is not valid; start again without it",
             )
         })?;
         let filters: BTreeMap<String, String> = filters.into_iter().collect();
         if list != self.list {
-            let detail = "the cursor belongs to another list; begin again without it";
+            let detail = "the cursor belongs to another list; start again without it";
             return Err(Error::new(Code::InvalidCursor, detail));
         }
         if !self.filters.is_empty() && self.filters != filters {
-            let detail = "the cursor was made with other filters; begin again without it";
+            let detail = "the cursor was created with different filters; start again without it";
             return Err(Error::new(Code::InvalidCursor, detail));
         }
         self.filters = filters;

@@ -350,7 +350,7 @@ impl Api {
             return Ok(());
         };
         let detail = format!(
-            "the disk of the leader has {} MiB left, and disk_reserve is {} MiB; make room there, or end and delete work",
+            "the leader's disk has {} MiB left, and disk_reserve is {} MiB; free disk space there, or finish and delete executions",
             free >> 20,
             reserve >> 20
         );

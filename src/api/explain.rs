@@ -50,8 +50,7 @@ impl<'a> Sight<'a> {
     fn of(api: &'a Api, rights: &'a Rights) -> Self {
         // The leader is asked first: it looks at the state too, which is held from here on.
         let (workers, now, clock) = (api.leader.workers(), api.leader.now(), api.leader.clock());
-        let doubt = "nobody confirms the leader's clock, so times of day may be wrong; `punctual cluster status` shows by \
-                     how much";
+        let doubt = "no other node confirms the leader's clock, so times of day may be wrong; `punctual cluster status` shows by how much";
         let reader = api.replica.read();
         Self {
             now: now.max(reader.now()),
@@ -112,7 +111,10 @@ impl<'a> Sight<'a> {
                     let how = ramp.as_deref().unwrap_or("is throttled");
                     return shut_until(
                         gate.as_str(),
-                        format!("{what} {how}; the next one may go at {}", at.shown()),
+                        format!(
+                            "{what} {how}; the next execution can start at {}",
+                            at.shown()
+                        ),
                         at,
                     );
                 }
@@ -120,7 +122,7 @@ impl<'a> Sight<'a> {
                 let rate = rate.map(|r| format!(" ({} per {})", r.count, duration::format(r.per)));
                 let rate = rate.unwrap_or_default();
                 let detail = format!(
-                    "the rate of {what}{rate} lets the next one go at {}",
+                    "the rate limit of {what}{rate} lets the next execution start at {}",
                     at.shown()
                 );
                 shut_until(gate.as_str(), detail, at)
@@ -213,7 +215,7 @@ fn braked(gate: Gate, what: &str, brake: &Brake, at: Timestamp) -> wire::Explain
         _ => "is engaged until a probe succeeds".to_owned(),
     };
     let detail = format!(
-        "the brake of {what} {how}; the next one may go at {}",
+        "the circuit breaker of {what} {how}; the next execution can start at {}",
         at.shown()
     );
     wire::ExplainedGate {

@@ -99,7 +99,7 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Reply, Error> {
     let message: ReplyMessage = decode(bytes).ok_or_else(|| {
         Error::new(
             Code::Internal,
-            "the leader's answer cannot be read: do both nodes run the same version?",
+            "the leader's response cannot be read; check that both nodes run the same version",
         )
     })?;
     Ok(Reply {
@@ -126,7 +126,7 @@ fn encode_reply(reply: &Reply) -> Bytes {
 pub fn not_yet() -> Bytes {
     let error = Error::new(
         Code::NoLeader,
-        "the node that leads is just starting; nothing was done",
+        "the leader is still starting; nothing was done",
     );
     encode_reply(&Reply::problem(&error, ""))
 }
@@ -149,7 +149,7 @@ impl ForwardHandler for Forwarded {
             let Some(message) = decode::<RequestMessage>(&request) else {
                 let error = Error::new(
                     Code::Internal,
-                    format!("node {from} speaks another version"),
+                    format!("node {from} uses a different protocol version"),
                 );
                 return encode_reply(&Reply::problem(&error, ""));
             };

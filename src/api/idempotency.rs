@@ -88,7 +88,7 @@ impl Api {
         if !self.under_way.0.lock().insert(key.hash) {
             return Err(Error::new(
                 Code::IdempotencyInProgress,
-                "a request with this Idempotency-Key is under way; ask again in a moment",
+                "a request with this Idempotency-Key is in progress; retry in a moment",
             ));
         }
         Ok(Keyed {
@@ -154,8 +154,8 @@ fn conflict(record: &IdempotencyRecord, until: Timestamp) -> Error {
         _ => (format!("log index {index}"), None),
     };
     let detail = format!(
-        "the Idempotency-Key was used with another body, which was answered with {answer}, and holds until {until}; \
-         use a new key for a new request"
+        "the Idempotency-Key was already used with a different body, which was answered with {answer}; the key is kept until \
+         {until}; use a new key for a new request"
     );
     Error {
         blocker: execution,
@@ -169,7 +169,7 @@ fn check_key(text: &str) -> Result<(), String> {
     match fits && text.bytes().all(|b| b.is_ascii_graphic()) {
         true => Ok(()),
         false => Err(format!(
-            "must be 1 to {} printable ASCII characters without blanks",
+            "must be 1 to {} printable ASCII characters without spaces",
             bound.max
         )),
     }

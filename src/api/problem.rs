@@ -51,7 +51,7 @@ macro_rules! codes {
 
 codes! {
     MalformedRequest: "malformed_request", 400, false, "The request is not well-formed HTTP.";
-    MalformedJson: "malformed_json", 400, false, "The body is not JSON.";
+    MalformedJson: "malformed_json", 400, false, "The request body is not valid JSON.";
     InvalidRequest: "invalid_request", 422, false, "The request has invalid fields.";
     InvalidParameter: "invalid_parameter", 400, false, "A query parameter or header is invalid.";
     InvalidCursor: "invalid_cursor", 400, false, "The cursor is not valid for this list.";
@@ -76,7 +76,7 @@ codes! {
     WorkerNotFound: "worker_not_found", 404, false, "The leader has not seen this worker.";
     TokenNotFound: "token_not_found", 404, false, "The token does not exist.";
     MemberNotFound: "member_not_found", 404, false, "The node is not a member of the cluster.";
-    RequestTimeout: "request_timeout", 408, true, "The body did not arrive in time.";
+    RequestTimeout: "request_timeout", 408, true, "The request body did not arrive in time.";
     AlreadyExists: "already_exists", 409, false, "An object with this name already exists.";
     IdConflict: "id_conflict", 409, false, "An execution with this id already exists and has different content.";
     UniqueKeyHeld: "unique_key_held", 409, false, "An open execution holds the unique key.";
@@ -117,7 +117,7 @@ codes! {
     ClockNotManual: "clock_not_manual", 409, false, "This node was not started with a manual clock.";
     EventsGone: "events_gone", 410, false, "The change feed cannot resume from this position without a gap.";
     RevisionMismatch: "revision_mismatch", 412, false, "The object's revision does not match the expected one.";
-    BodyTooLarge: "body_too_large", 413, false, "The body is larger than allowed.";
+    BodyTooLarge: "body_too_large", 413, false, "The request body is too large.";
     PayloadTooLarge: "payload_too_large", 413, false, "A payload, result or progress is larger than allowed.";
     HeadTooLarge: "head_too_large", 431, false, "The request line and the headers are larger than allowed.";
     UnsupportedMediaType: "unsupported_media_type", 415, false, "The body must be plain JSON.";

@@ -72,12 +72,12 @@ pub const READ_PARAMS: &[Param] = &[
     param(
         "consistency",
         "string",
-        "`linearizable` (default) or `stale`: served locally, with its applied index and age in headers.",
+        "`linearizable` (default) or `stale`. A stale read is served by the receiving node, with its applied index and age in headers.",
     ),
     param(
         "min_index",
         "integer",
-        "Wait until the answering node has applied this `X-Log-Index`; 503 after 10 s.",
+        "Wait until the responding node has applied this `X-Log-Index`; 503 after 10 s.",
     ),
 ];
 
@@ -85,19 +85,19 @@ pub const READ_PARAMS: &[Param] = &[
 const DRY_RUN: Param = param(
     "dry_run",
     "boolean",
-    "Validates and answers what would happen; changes nothing. `?dry_run` alone means `true`.",
+    "Validates the request and returns what would happen, without changing anything. `?dry_run` alone means `true`.",
 );
 
 /// Parameters of every write to the log.
-pub const WRITE_PARAMS: &[Param] = &[param("reason", "string", "Why, for the audit log.")];
+pub const WRITE_PARAMS: &[Param] = &[param("reason", "string", "A reason for the audit log.")];
 
 /// Parameters of every list.
 pub const LIST_PARAMS: &[Param] = &[
-    param("page_size", "integer", "Items of a page."),
+    param("page_size", "integer", "Maximum number of items in a page."),
     param(
         "cursor",
         "string",
-        "`next_cursor` of the page before. Filters are bound into it: give none beside it, or the same.",
+        "The `next_cursor` of the previous page. It includes the filters, so omit them or repeat them unchanged.",
     ),
 ];
 
@@ -292,7 +292,7 @@ impl Route {
         self.param(
             "wait_ms",
             "integer",
-            "Answer when it is final, or after this long.",
+            "Wait up to this long for a final state before responding.",
         )
     }
 

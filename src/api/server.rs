@@ -193,7 +193,7 @@ async fn accept(listener: &TcpListener) -> TcpStream {
             Err(error) => {
                 // Too many open files, or a connection that ended before it was accepted. The first may last: said once.
                 if !std::mem::replace(&mut said, true) {
-                    tracing::warn!(%error, "connections cannot be accepted; trying again until they can");
+                    tracing::warn!(%error, "cannot accept connections; retrying");
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -238,7 +238,7 @@ fn connection(
         };
         tokio::select! {
             biased;
-            () = opened.until_cut() => tracing::debug!("a connection was closed for others"),
+            () = opened.until_cut() => tracing::debug!("closed a connection to make room for new ones"),
             () = serving => {}
         }
     }
@@ -389,7 +389,7 @@ async fn answer(
         reply = answered => Ok(reply),
         // A grant that was under way is undone: its lease spends no attempt.
         () = shared.api.stop_begun() => {
-            Err(Error::new(Code::Stopping, "the node is stopping; ask another one"))
+            Err(Error::new(Code::Stopping, "the node is stopping; use another node"))
         }
     }
 }

@@ -100,7 +100,7 @@ impl Api {
             None => Expect::Any,
             Some(Ok(revision)) => Expect::Revision(revision),
             Some(Err(_)) => {
-                let detail = "is not a revision that this API gave out";
+                let detail = "is not a valid revision; use one that the API returned";
                 issues.add(&at.key("revision"), "invalid", detail);
                 Expect::Any
             }

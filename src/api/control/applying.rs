@@ -139,7 +139,7 @@ impl<'a> Decision<'a> {
             self.step(plan).await?;
         }
         let detail = format!(
-            "others kept changing the next object; {reached} changes are applied, apply again for the rest"
+            "concurrent requests kept changing the next object; {reached} changes are applied, apply again for the rest"
         );
         Err(Error::new(Code::Contended, detail))
     }

@@ -207,7 +207,7 @@ fn check_job_name(issues: &mut Issues, kind: ProviderType, desired: &DesiredStat
         issues.add(
             &At::Root,
             "not_supported",
-            "cron ignores such a file; use only letters, digits, '_' and '-' in external_name",
+            "cron ignores files with such a name; use only letters, digits, '_' and '-' in external_name",
         );
     }
 }
@@ -280,7 +280,7 @@ pub(super) fn acceptance(
     let Some(job) = observe(registry, &row.name, &row.desired)? else {
         return Err(Error::new(
             Code::ResourceBusy,
-            "it has not drifted, or its job is gone; to accept a deletion, prune it",
+            "the resource has not drifted, or its job is gone; to accept a deletion, prune it",
         ));
     };
     options.disabled = !job.enabled;

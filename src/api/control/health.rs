@@ -54,7 +54,7 @@ impl Onlooker<'_> {
                 "check provider {name}, whose last scan was incomplete: {why}"
             )),
             None if breaker == Some(BrakeState::Engaged) => Some(format!(
-                "most calls to provider {name} fail: check it and its connection"
+                "most requests to provider {name} fail: check it and its connection"
             )),
             None if stale || row.watermark.is_none() => Some(format!(
                 "no worker has scanned provider {name} lately: start `punctual provider run`"
@@ -253,7 +253,7 @@ fn of_own(spec: &ResourceSpec) -> wire::ResourceHealth {
         },
         fresh: true,
         drift: forced.map(|edit| wire::Drift { since: edit.at.into(), ..wire::Drift::default() }),
-        action: forced.map(|edit| format!("{} edited it by force: apply the collection {} to undo that, or change its manifest", edit.by, spec.collection)),
+        action: forced.map(|edit| format!("{} edited the resource by force: apply the collection {} to undo that, or change its manifest", edit.by, spec.collection)),
         ..wire::ResourceHealth::default()
     }
 }
@@ -276,16 +276,16 @@ fn sync(row: &Reconciliation, status: StepStatus, is_fresh: bool) -> SyncState {
 fn way_out(cause: QuarantineCause, provider: &str) -> String {
     match cause {
         QuarantineCause::Conflict => format!(
-            "its job at {provider} belongs to somebody else: take it over with `punctual quarantine resolve`, or prune it"
+            "the job at {provider} has another owner: take it over with `punctual quarantine resolve`, or prune it"
         ),
         QuarantineCause::Flapping => format!(
-            "something keeps changing it at {provider}: stop that and run `punctual quarantine resolve`, or `punctual drift accept`"
+            "something keeps changing the job at {provider}: stop that and run `punctual quarantine resolve`, or `punctual drift accept`"
         ),
         QuarantineCause::Unresolved => format!(
-            "a call to {provider} may have taken effect: look there, then run `punctual quarantine resolve` or `punctual resource abandon`"
+            "a request to {provider} may have taken effect: check the provider, then run `punctual quarantine resolve` or `punctual resource abandon`"
         ),
         QuarantineCause::Drift => format!(
-            "it was changed at {provider}: find out why, then run `punctual quarantine resolve` or `punctual drift accept`"
+            "the job was changed at {provider}: find out why, then run `punctual quarantine resolve` or `punctual drift accept`"
         ),
     }
 }
@@ -325,12 +325,12 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
                 if !finding.policy.is_empty() =>
             {
                 format!(
-                    "policy {} holds it back ({}): wait, or change the manifest or the policy",
+                    "policy {} blocks the change ({}): wait, or change the manifest or the policy",
                     finding.policy, finding.detail
                 )
             }
             _ if row.operation.blocked == Some(BlockedBy::Paused) => {
-                "it is paused: run `punctual resource resume`".to_owned()
+                "the resource is paused: run `punctual resource resume`".to_owned()
             }
             (StepStatus::Succeeded, _, Some((kind, DriftClass::Approval, _))) => match kind {
                 DriftKind::Missing => format!(
@@ -340,7 +340,7 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
                     format!("another job at {provider} has the same name: delete that one there")
                 }
                 _ => format!(
-                    "it was changed at {provider}: run `punctual drift fix` or `punctual drift accept`"
+                    "the job was changed at {provider}: run `punctual drift fix` or `punctual drift accept`"
                 ),
             },
             _ if operation.missed > 0 => format!(

@@ -148,7 +148,7 @@ impl Checker {
                 issues.add(
                     &at.key("name"),
                     "duplicate",
-                    format!("{name} has another manifest; remove one"),
+                    format!("{name} has more than one manifest; remove one"),
                 );
             }
         }

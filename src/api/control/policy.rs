@@ -158,7 +158,7 @@ fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approve
         issues.add(
             &at.key("count"),
             "invalid",
-            "is more than the group has members, so no plan could be approved",
+            "is larger than the group, so no plan could be approved",
         );
     }
     let life = wire.expires_after.unwrap_or(Millis::days(1).into());

@@ -36,7 +36,7 @@ pub(super) fn observed(issues: &mut Issues, at: &At<'_>, job: wire::ProviderJob)
     ObservedJob {
         problem: cut(job.problem).or_else(|| {
             spec.is_none()
-                .then(|| "its spec is no object, or too large".to_owned())
+                .then(|| "the job's spec is not an object, or is too large".to_owned())
         }),
         spec: spec.unwrap_or_else(|| "{}".to_owned()),
         enabled: job.enabled,

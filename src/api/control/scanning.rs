@@ -155,7 +155,7 @@ fn compare(
     if is_short {
         scan.unmanaged.clear();
         scan.end = Some(ScanEnd::Short(format!(
-            "it listed {found} of {known} managed jobs; if the others are really gone, reconcile or repair them"
+            "the scan listed {found} of {known} managed jobs; if the others are really gone, reconcile or repair them"
         )));
     } else {
         scan.end = Some(ScanEnd::Complete(unmanaged + jobs.len() as u64));

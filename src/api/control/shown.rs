@@ -106,8 +106,8 @@ fn detail(plan: &ChangePlan, now: Timestamp) -> String {
             "{} rejected it",
             plan.rejected.clone().unwrap_or_default().by
         ),
-        PlanStatus::Draft => "it was not stored whole; plan again".to_owned(),
-        PlanStatus::Expired => "it has expired; plan again".to_owned(),
+        PlanStatus::Draft => "the plan was not stored completely; plan again".to_owned(),
+        PlanStatus::Expired => "the plan has expired; plan again".to_owned(),
         PlanStatus::Empty => "nothing changes".to_owned(),
         PlanStatus::Approved => "it can be applied".to_owned(),
         PlanStatus::Applying => "apply it again for the rest".to_owned(),
@@ -201,7 +201,7 @@ impl From<ControlRefusal> for Error {
             ControlRefusal::Busy(why) => Self::new(Code::ResourceBusy, why),
             ControlRefusal::NotAtProvider => Self::new(
                 Code::ResourceBusy,
-                "it is one of this scheduler's own objects; change its manifest, or apply that again",
+                "the resource is not at an external provider; change its manifest, or apply the manifest again",
             ),
             ControlRefusal::OwnPlan => Self::new(
                 Code::ApprovalSelf,
@@ -209,7 +209,7 @@ impl From<ControlRefusal> for Error {
             ),
             ControlRefusal::NoApprover => Self::new(
                 Code::Forbidden,
-                "the token is in no group of approvers that the plan needs",
+                "the token is not in any group of approvers that the plan needs",
             ),
         }
     }

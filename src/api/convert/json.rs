@@ -58,8 +58,7 @@ impl Obstacle {
     fn detail(self) -> String {
         match self {
             Self::Depth => format!(
-                "has more than {} arrays and objects inside each other (json_depth of /v1/limits); make it flatter, or \
-                 send the inner part as a string",
+                "has more than {} levels of nested arrays and objects (json_depth of /v1/limits); make it flatter, or send the inner part as a string",
                 limits::JSON_DEPTH.max
             ),
             Self::Surrogate => "has half of a surrogate pair (\\ud800 to \\udfff), which is not a character; write both halves, \

@@ -34,7 +34,7 @@ pub fn claim(
         let place = root.key("request_id");
         issues.length(&place, id.len(), &limits::REQUEST_ID_CHARACTERS);
         if !id.bytes().all(|b| b.is_ascii_graphic()) {
-            issues.add(&place, "invalid", "must be printable ASCII without blanks");
+            issues.add(&place, "invalid", "must be printable ASCII without spaces");
         }
     }
     let queues = queues(issues, queue, wire.queues);
@@ -104,7 +104,7 @@ fn queues(issues: &mut Issues, path: Option<QueueId>, body: Option<Vec<String>>)
     let place = root.key("queues");
     match (path, body) {
         (Some(_), Some(_)) => {
-            let detail = "the path names the queue; use /v1/leases:claim for several";
+            let detail = "cannot be used when the path names a queue; use /v1/leases:claim for several queues";
             issues.add(&place, "contradicts_path", detail);
             Vec::new()
         }
@@ -113,7 +113,7 @@ fn queues(issues: &mut Issues, path: Option<QueueId>, body: Option<Vec<String>>)
             issues.add(
                 &place,
                 "required",
-                "is required where the path names no queue",
+                "is required unless the path names a queue",
             );
             Vec::new()
         }
@@ -141,10 +141,18 @@ fn reference(issues: &mut Issues, at: &At<'_>, item: &Item) -> Option<LeaseRef> 
         issues.add(&at.key("execution_id"), "required", "is required");
     }
     if item.attempt == 0 {
-        issues.add(&at.key("attempt"), "required", "is required, from 1");
+        issues.add(
+            &at.key("attempt"),
+            "required",
+            "is required and must be at least 1",
+        );
     }
     if item.fencing_token == 0 {
-        issues.add(&at.key("fencing_token"), "required", "is required, above 0");
+        issues.add(
+            &at.key("fencing_token"),
+            "required",
+            "is required and must be above 0",
+        );
     }
     let execution = match item.execution_id.as_str() {
         "" => None,
@@ -378,7 +386,8 @@ fn only_own_fields(issues: &mut Issues, at: &At<'_>, wire: &wire::ReportItem) {
     ];
     for (name, given, belongs) in given {
         if given && belongs != action {
-            let detail = format!("belongs to {belongs:?}, not to {action:?}").to_lowercase();
+            let detail =
+                format!("is valid only for {belongs:?}, not for {action:?}").to_lowercase();
             issues.add(&at.key(name), "invalid", detail);
         }
     }

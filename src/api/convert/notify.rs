@@ -97,7 +97,7 @@ pub fn asked(
         let place = at.key("http");
         http_call::check(issues, &place, &call);
         if call.body.is_some() {
-            let detail = "the event is the body of a notice; leave it out";
+            let detail = "cannot be set, because a notification's body is the event; remove it";
             issues.add(&place.key("body"), "invalid", detail);
         }
         let (name, value) = LABEL;
@@ -118,7 +118,10 @@ fn events(
         issues.add(
             at,
             "required",
-            format!("is required: what is told, of {}", teller.words()),
+            format!(
+                "is required: the events to notify about, from {}",
+                teller.words()
+            ),
         );
     }
     for (index, word) in words.iter().enumerate() {
@@ -142,7 +145,10 @@ fn events(
                 on.insert(event);
             }
             _ => {
-                let detail = format!("{word:?} is not told here; there is {}", teller.words());
+                let detail = format!(
+                    "{word:?} is not a valid event here; use one of {}",
+                    teller.words()
+                );
                 issues.add(&place, "invalid", detail);
             }
         }
@@ -154,7 +160,7 @@ fn handler(issues: &mut Issues, at: &At<'_>, given: Option<&str>, is_call: bool)
     let place = at.key("kind");
     match given {
         Some(text) if is_call && text != KIND => {
-            let detail = "an HTTP call has no kind of its own; leave one of the two out";
+            let detail = "kind cannot be combined with http; remove one of them";
             issues.add(&place, "contradiction", detail);
             None
         }

@@ -51,7 +51,7 @@ pub fn spec(
     let makes = matches!(action, OperationAction::Replay | OperationAction::Backfill);
     for (name, given) in [("canary", care.canary), ("max_failed", care.max_failed)] {
         if given.is_some() && !makes {
-            let detail = "belongs to replay and backfill, which make executions";
+            let detail = "is valid only for replay and backfill, which create executions";
             issues.add(&root.key(name), "invalid", detail);
         }
     }
@@ -157,7 +157,7 @@ pub fn selection(
     }
     let states = filter.state.clone().unwrap_or_default();
     if states.iter().any(|state| state.is_final()) {
-        let detail = "holds a final state; only open executions are cancelled";
+        let detail = "contains a final state; only open executions can be cancelled";
         issues.add(&place.key("state"), "invalid", detail);
     }
     let queue = filter.queue.as_deref();
@@ -227,7 +227,7 @@ fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
     Some(wire::OperationObstacle {
         code: "executions_open".to_owned(),
         detail: format!(
-            "{open} of its executions are open, and it goes on when {when}: does a worker serve their queue?"
+            "{open} of the operation's executions are open, and it continues when {when}; check that a worker serves their queue"
         ),
     })
 }

@@ -152,7 +152,7 @@ pub fn misfire(
         ("catch_up_rate", is_default_rate),
     ] {
         if policy != Misfire::FireAll && !is_default {
-            let detail = "belongs to \"policy\": \"fire_all\"";
+            let detail = "is valid only with \"policy\": \"fire_all\"";
             issues.add(&at.key(name), "invalid", detail);
         }
     }
@@ -220,7 +220,7 @@ pub fn overlap(
     let has_buffer = policy == Overlap::Buffer;
     for (name, is_given) in [("buffer", buffer.is_some()), ("drop", wire.drop.is_some())] {
         if is_given && !has_buffer {
-            let detail = "belongs to \"policy\": \"buffer\"";
+            let detail = "is valid only with \"policy\": \"buffer\"";
             issues.add(&at.key(name), "invalid", detail);
         }
     }

@@ -153,8 +153,8 @@ pub fn template(
     });
     let place = at.key("payload");
     if wire.view == Some(wire::View::Basic) {
-        let detail = "was left out, because this is a basic view; writing that would erase it: read the object with \
-            ?view=full (or remove \"view\" if this is whole)";
+        let detail = "is missing because the object was read in the basic view, and writing it back would erase this field; read \
+         the object with ?view=full (or remove \"view\" if the object is complete)";
         issues.add(&place, "left_out", detail);
     }
     let payload = wire.payload.unwrap_or_default();

@@ -45,7 +45,7 @@ impl Sight<'_> {
         let prefers = execution.template.prefers.as_ref()?;
         let until = execution.line_at?.plus(prefers.wait);
         let detail = format!(
-            "it is kept until {} for a worker with the labels that it prefers",
+            "it is reserved until {} for a worker with the labels that it prefers",
             until.shown()
         );
         (self.now < until).then(|| shut_until("worker", detail, until))
@@ -81,7 +81,7 @@ impl Sight<'_> {
         }
         let detail = match execution.next_attempt_at {
             None => format!("it is due at {}", next.shown()),
-            Some(_) => format!("its worker gave it back until {}", next.shown()),
+            Some(_) => format!("its worker released it with a delay until {}", next.shown()),
         };
         shut_until("due", detail, next)
     }
@@ -243,7 +243,7 @@ pub(crate) fn explain_execution(
         Found::Open(_, Some(lease)) => {
             let (worker, since, attempt) = (&lease.worker, lease.granted_at.shown(), lease.attempt);
             let sentence =
-                format!("worker {worker} has had it since {since}, as attempt {attempt}");
+                format!("worker {worker} has been running it since {since}, as attempt {attempt}");
             return Ok(sight.answer((state, Some(since)), Vec::new(), &sentence));
         }
         Found::Open(execution, None) => execution,
@@ -254,7 +254,7 @@ pub(crate) fn explain_execution(
     }
     let note = sight.outranked(execution)?;
     sight.notes.extend(note);
-    let otherwise = "nothing holds it back: the next worker gets it";
+    let otherwise = "nothing blocks it: the next worker gets it";
     Ok(sight.answer((state, since), gates, otherwise))
 }
 

@@ -53,7 +53,7 @@ impl<'a> Crew<'a> {
         }
         let since = match self.watched_from {
             None => "in the last minute".to_owned(),
-            Some(at) => format!("since the leader took office at {at}"),
+            Some(at) => format!("since the leader was elected at {at}"),
         };
         let queue = self.queue;
         let detail = format!("no worker has asked for work of queue {queue} {since}");
@@ -95,7 +95,7 @@ impl<'a> Crew<'a> {
                 .collect();
             let labels = labels.join(", ");
             return Some(format!(
-                "no worker of queue {queue} shows the labels that it requires: {labels}"
+                "no worker of queue {queue} has the required labels: {labels}"
             ));
         }
         takers.retain(|w| {
@@ -109,7 +109,7 @@ impl<'a> Crew<'a> {
         }
         takers.retain(|w| !w.draining);
         if takers.is_empty() {
-            return Some("every worker that takes it was told to claim no more".to_owned());
+            return Some("every worker that can run it is draining".to_owned());
         }
         if takers.iter().any(|w| w.polling > 0) {
             return None;
@@ -118,10 +118,10 @@ impl<'a> Crew<'a> {
         let last = takers.iter().map(|w| w.last_seen_at.shown()).max();
         Some(match (busy, last) {
             (0, Some(at)) => {
-                format!("no worker that takes it asks for work now; the last one did at {at}")
+                format!("no worker that can run it is polling now; the last poll was at {at}")
             }
-            (1, _) => "the worker that takes it is busy".to_owned(),
-            (n, _) => format!("all {n} workers that take it are busy"),
+            (1, _) => "the worker that can run it is busy".to_owned(),
+            (n, _) => format!("all {n} workers that can run it are busy"),
         })
     }
 
@@ -250,21 +250,21 @@ mod tests {
                 &[&one],
                 "mail",
                 &[("gpu", "yes")],
-                "no worker of queue q shows the labels that it requires: gpu=yes",
+                "no worker of queue q has the required labels: gpu=yes",
             ),
-            (&[&busy], "mail", &[], "the worker that takes it is busy"),
+            (&[&busy], "mail", &[], "the worker that can run it is busy"),
             (
                 &[&busy, &busy],
                 "mail",
                 &[],
-                "all 2 workers that take it are busy",
+                "all 2 workers that can run it are busy",
             ),
             (&[&busy, &one], "mail", &[], ""),
             (
                 &[&idle],
                 "mail",
                 &[],
-                "no worker that takes it asks for work now; the last one did at 2027-01-15T08:00:00.000Z",
+                "no worker that can run it is polling now; the last poll was at 2027-01-15T08:00:00.000Z",
             ),
         ];
         for (seen, kind, requires, expected) in cases {
@@ -279,7 +279,7 @@ mod tests {
         );
         let mut told_off = one.clone();
         told_off.draining = true;
-        assert!(told(&[told_off], "mail", &[], NOW).contains("claim no more"));
+        assert!(told(&[told_off], "mail", &[], NOW).contains("is draining"));
         let mut foreign = one;
         foreign.takes.tenants = Some(BTreeSet::from([TenantNo(7)]));
         assert!(told(&[foreign], "mail", &[], NOW).contains("its tenant"));

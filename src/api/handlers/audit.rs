@@ -26,7 +26,7 @@ pub fn routes() -> Vec<Route> {
         Route::new("GET", "/v1/audit", "listAudit", handler!(list))
             .says(
                 "audit",
-                "Lists what people changed, newest first; records are kept for 90 days.",
+                "Lists audit records, newest first. Records are kept for 90 days.",
             )
             .reads()
             .narrows()
@@ -35,16 +35,17 @@ pub fn routes() -> Vec<Route> {
             .param(
                 "object",
                 "string",
-                "Kind of the object: `schedule`, `execution`, `operation`, `lease`, `queue`, `tenant`, `key`, `kind`, `cluster`, \
-                 `plan`, `resource`, `step`, `move`, `policy`, `settings`, `token`, `access` (what was denied); several with commas.",
+                "Object types, separated by commas: `schedule`, `execution`, `operation`, `lease`, `queue`, `tenant`, `key`, \
+                 `kind`, `cluster`, `plan`, `resource`, `step`, `move`, `policy`, `settings`, `token`, `access` (denied \
+                 requests).",
             )
             .param("id", "string", "Only objects of this name.")
-            .param("since", "instant", "At or after it.")
+            .param("since", "instant", "At or after this time.")
             .param("until", "instant", "Before it.")
             .gives_page::<wire::AuditRecord>("A page.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("GET", "/v1/audit/chain", "listAuditChain", handler!(chain))
-            .says("audit", "The hash chain with its records, oldest link first, checked by the answering node.")
+            .says("audit", "Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it.")
             .reads()
             .lists()
             .gives_page::<wire::AuditLink>("A page; the log is intact if no item of any page has a `problem`.")
@@ -135,7 +136,7 @@ async fn chain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let page = api.long_read(move |api| {
         let found = Listing::of(&api.replica).audit_chain(query.position.as_deref(), query.size());
-        let detail = "the records at the cursor were pruned meanwhile; begin again without it";
+        let detail = "the records at the cursor have been pruned; start again without the cursor";
         let found = found.ok_or_else(|| Error::new(Code::InvalidCursor, detail))?;
         Ok(wire::Page {
             items: found.items.into_iter().map(link_out).collect(),

@@ -45,17 +45,18 @@ pub fn routes() -> Vec<Route> {
         Route::new("GET", "/v1/cluster/backup", "getBackup", handler!(get))
             .says(
                 "cluster",
-                "The whole state at one entry, payloads included, as a tar archive. Its last file, `manifest`, lists the others: \
-                 without it the backup is not whole. `punctual backup` checks and restores it.",
+                "A tar archive of the whole state at one log entry, including payloads. Its last file, `manifest`, lists the \
+                 others; a backup without it is incomplete. `punctual backup` verifies and restores it.",
             )
             .reads()
             .needs(Right::Administer)
             .gives_bare(200, "The backup.", TAR)
             .refuses(&[Code::TooManyRequests]),
         Route::new("GET", "/v1/cluster/log", "getLog", handler!(log))
-            .says("cluster", "Entries of this node's log in its own format, payloads included, about 1 MiB a call. For `punctual store verify --peer`.")
+            .says("cluster", "This node's log entries in their internal format, including payloads, about 1 MiB per request. Used \
+             by `punctual store verify --peer`.")
             .reads()
-            .param("from_index", "integer", "The first entry; the oldest one that is kept if this one is not.")
+            .param("from_index", "integer", "Index of the first entry to return. If that entry was purged, the oldest remaining entry is first.")
             .needs(Right::Administer)
             .gives_bare(200, "The entries.", BYTES),
     ]
@@ -63,7 +64,7 @@ pub fn routes() -> Vec<Route> {
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let place = Arc::clone(&api.backups).try_acquire_owned().map_err(|_| {
-        let detail = "this node sends as many backups as it may; ask another node, or later";
+        let detail = "this node is already sending the maximum number of backups; use another node or retry later";
         Error::new(Code::TooManyRequests, detail).after(PAUSE)
     })?;
     if call.request.method == "HEAD" {
@@ -81,7 +82,10 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .await
             .is_err()
         {
-            tracing::warn!(index, "a backup was given up: it was read too slowly");
+            tracing::warn!(
+                index,
+                "a backup was aborted because the client read it too slowly"
+            );
         }
         drop(place);
     };
@@ -133,7 +137,7 @@ async fn send(api: &Api, mut packing: Packing, sender: Sender<io::Result<Bytes>>
             Ok(Some(piece)) => Ok(Bytes::from(piece)),
             Ok(None) => return,
             Err(fault) => {
-                tracing::error!(%fault, "a backup was broken off: take it from another node, and check this one's disk");
+                tracing::error!(%fault, "a backup was aborted; take it from another node, and check this node's disk");
                 Err(io::Error::other("the node cannot read its state"))
             }
         };

@@ -47,11 +47,11 @@ pub(super) fn routes() -> Vec<Route> {
             .gives_page::<wire::Calendar>("A page.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
         Route::new("GET", GENERATIONS, "listCalendarGenerations", handler!(generations))
-            .says("calendars", "Its last ten definitions, newest first.").reads().lists()
+            .says("calendars", "Lists a calendar's last ten definitions, newest first.").reads().lists()
             .gives_page::<wire::Calendar>("A page.")
             .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::InvalidCursor]),
         Route::new("DELETE", ITEM, "deleteCalendar", handler!(delete))
-            .says("calendars", "Deletes a calendar that no schedule names.").writes().conditional()
+            .says("calendars", "Deletes a calendar that no schedule uses.").writes().conditional()
             .gives_bare(204, "Deleted.", "")
             .refuses(&[Code::TenantNotFound, Code::CalendarNotFound, Code::CalendarInUse, Code::RevisionMismatch]),
     ]

@@ -48,7 +48,10 @@ fn members_and_log() -> Vec<Route> {
     const MEMBERSHIP: &[Code] = &[Code::MembershipInProgress, Code::MembershipRefused];
     vec![
         Route::new("GET", "/v1/cluster", "getCluster", handler!(get))
-            .says("cluster", "The cluster as the answering node sees it.")
+            .says(
+                "cluster",
+                "Shows the cluster's status as the responding node sees it.",
+            )
             .reads()
             .at_any_time()
             .gives::<wire::Cluster>(200, "The cluster."),
@@ -56,7 +59,7 @@ fn members_and_log() -> Vec<Route> {
             "/v1/cluster/members",
             "addMember",
             handler!(add_member),
-            "Lets an empty node join; answers when it votes.",
+            "Adds an empty node to the cluster, and responds when it has become a voter.",
         )
         .waits()
         .takes::<wire::AddMember>()
@@ -87,7 +90,7 @@ fn members_and_log() -> Vec<Route> {
             "/v1/cluster:accept-clock",
             "acceptClock",
             handler!(accept_clock),
-            "Vouches for the leader's wall clock as it is now; answers when time follows it.",
+            "Accepts the leader's current wall clock, and responds when cluster time follows it.",
         )
         .gives::<wire::LeaderClock>(200, "The clock."),
         Route::new(
@@ -98,7 +101,7 @@ fn members_and_log() -> Vec<Route> {
         )
         .says(
             "cluster",
-            "Takes a snapshot on the answering node and purges its log.",
+            "Takes a snapshot on the responding node and purges its log.",
         )
         .gives_bare(204, "Taken.", ""),
     ]
@@ -110,7 +113,7 @@ fn pauses() -> Vec<Route> {
             "/v1/cluster:pause",
             "pauseCluster",
             handler!(pause),
-            "Nothing fires or is granted until resumed.",
+            "Pauses the cluster: no schedule fires and no lease is granted until it is resumed.",
         )
         .needs(Right::Operate)
         .writes()
@@ -121,7 +124,7 @@ fn pauses() -> Vec<Route> {
             "/v1/cluster:resume",
             "resumeCluster",
             handler!(resume),
-            "Fires and grants again.",
+            "Resumes firing schedules and granting leases.",
         )
         .needs(Right::Operate)
         .writes()
@@ -245,7 +248,11 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
     let root = At::Root;
     if body.node == 0 {
-        issues.add(&root.key("node"), "required", "is required, from 1");
+        issues.add(
+            &root.key("node"),
+            "required",
+            "is required and must be at least 1",
+        );
     }
     for (name, value) in [("peer", &body.peer), ("api", &body.api)] {
         if value.is_empty() {
@@ -296,7 +303,7 @@ fn would_add(
     let members = api.consensus.status().members;
     let known = members.learners.get(&node).or(members.voters.get(&node));
     if known.is_some_and(|known| *known != address) {
-        let why = format!("node {node} is a member with another address");
+        let why = format!("node {node} is already a member with another address");
         return Err(MembershipError::Refused(why).into());
     }
     let member = wire::Member {
@@ -330,7 +337,7 @@ async fn promote(api: &Api, node: u64) -> Result<(), Error> {
         Err(_) => Err(Error::new(
             Code::MemberBehind,
             format!(
-                "node {node} is a learner now and still gets the log; ask again to make it a voter"
+                "node {node} is a learner and is still receiving the log; repeat the request to make it a voter"
             ),
         )),
     }
@@ -340,7 +347,7 @@ async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let text = call.part("node");
     let node: u64 = text
         .parse()
-        .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a node's number")))?;
+        .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a valid node id")))?;
     if call.rehearsal.is_none() {
         api.consensus.remove(node).await?;
     } else if api.consensus.status().members.voters.keys().eq([&node]) {
@@ -381,7 +388,7 @@ async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         Ok(()) => Reply::json(200, &clock(&api)),
         Err(_) => Err(Error::new(
             Code::NoLeader,
-            "the clock moved again, or another node leads now: see `GET /v1/cluster`",
+            "the clock changed again, or another node is now the leader; see `GET /v1/cluster`",
         )),
     }
 }

@@ -33,11 +33,11 @@ pub(super) fn route() -> Route {
     Route::new("POST", "/v1/dev/clock:advance", "advanceClock", handler!(advance))
         .says(
             "system",
-            "Moves the clock of `serve --dev --clock manual`, and answers when what became due has been decided (or after 10 s; \
-             with `until_idle` after 50 s).",
+            "Advances the clock of `serve --dev --clock manual`. Responds when everything that became due has been processed, or \
+             after 10 s (50 s with `until_idle`).",
         )
         .takes::<wire::AdvanceClock>()
-        .gives::<wire::ClockNow>(200, "The clock after it.")
+        .gives::<wire::ClockNow>(200, "The clock after the change.")
         .refuses(&[Code::ClockNotManual])
 }
 

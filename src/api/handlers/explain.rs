@@ -22,7 +22,7 @@ pub fn routes() -> Vec<Route> {
     )
     .says(
         "executions",
-        "What an execution waits for: every gate on its way, who shut it, since when, and when it opens.",
+        "Explains what an execution is waiting for: each gate, who closed it and when, and when it opens.",
     )
     .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound]);
     let schedule = Route::new(
@@ -33,7 +33,7 @@ pub fn routes() -> Vec<Route> {
     )
     .says(
         "schedules",
-        "Why a schedule fires or does not, what its next occurrence will meet, and what its open executions wait for.",
+        "Explains whether a schedule fires, what will block its next occurrence, and what its open executions are waiting for.",
     )
     .refuses(&[Code::TenantNotFound, Code::ScheduleNotFound]);
     let queue = Route::new(
@@ -44,7 +44,7 @@ pub fn routes() -> Vec<Route> {
     )
     .says(
         "queues",
-        "What the ready work of a queue waits for, by what it needs.",
+        "Explains what a queue's ready executions are waiting for, grouped by their requirements.",
     )
     .refuses(&[Code::QueueNotFound]);
     let rows = [
@@ -57,7 +57,7 @@ pub fn routes() -> Vec<Route> {
             .asks_leader()
             .needs(Right::Read)
             .narrows()
-            .gives::<wire::Explanation>(200, "What it waits for.");
+            .gives::<wire::Explanation>(200, "The explanation.");
         let post = Route {
             method: "POST",
             id,

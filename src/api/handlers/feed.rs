@@ -28,7 +28,7 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 const UNREAD: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Vec<Route> {
-    const AFTER: &str = "Where to begin: behind a log index, an `event_id` or a `next`; `oldest`; or `now` (default).";
+    const AFTER: &str = "Where to start: after a log index, an `event_id` or a `next` value; `oldest`; or `now` (default).";
     const ACTION: &str = "Only this action (`execution.succeeded`) or kind of object (`schedule`); several with commas.";
     const STREAMS: &str =
         "Streams changes as server-sent events, in order. `Last-Event-ID` overrides `after`.";
@@ -38,7 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
             .reads()
             .narrows()
             .param("after", "string", AFTER)
-            .param("tenant", "string", "Only of this tenant.")
+            .param("tenant", "string", "Only events of this tenant.")
             .param("action", "string", ACTION)
             .param("queue", "string", "Only work of this queue.")
             .param("kind", "string", "Only work of this kind.")
@@ -52,7 +52,10 @@ pub(super) fn routes() -> Vec<Route> {
     )
     .param("page_size", "integer", "Most events.")
     .param("wait_ms", "integer", "How long to wait for an event.")
-    .gives::<wire::FeedEvents>(200, "Events, perhaps none, and where to go on.");
+    .gives::<wire::FeedEvents>(
+        200,
+        "The events, if any, and the position for the next request.",
+    );
     vec![
         events("/v1/events", "streamEvents", handler!(stream), STREAMS).gives_bare(
             200,

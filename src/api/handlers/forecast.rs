@@ -32,11 +32,11 @@ pub(super) fn route() -> Route {
     Route::new("GET", "/v1/forecast", "getForecast", handler!(get))
         .says(
             "schedules",
-            "Occurrences by minute; estimated from a sample when there are many schedules.",
+            "Forecasts occurrences per minute. With many schedules, the result is estimated from a sample.",
         )
         .reads()
         .narrows()
-        .param("start", "instant", "In the first minute; default: now.")
+        .param("start", "instant", "A time in the first minute of the forecast. Default: now.")
         .param("minutes", "integer", "How many minutes.")
         .param("tenant", "string", "Only schedules of this tenant.")
         .param("queue", "string", "Only schedules of this queue.")

@@ -35,7 +35,7 @@ pub fn routes() -> Vec<Route> {
             "/v1/kinds/{kind}:pause",
             "pauseKind",
             handler!(pause),
-            "Grants nothing of it, in any queue and of any tenant, until resumed.",
+            "Pauses a kind: none of its executions is leased, in any queue or tenant, until it is resumed.",
         ),
         act(
             "/v1/kinds/{kind}:resume",

@@ -44,7 +44,7 @@ fn claims() -> Vec<Route> {
             "/v1/queues/{queue}/leases:claim",
             "claimFromQueue",
             handler!(claim_one),
-            "Asks for work of one queue, waiting for it if need be.",
+            "Claims work from one queue, waiting for it if necessary.",
         )
         .waits()
         .repeated_by("request_id")
@@ -54,7 +54,7 @@ fn claims() -> Vec<Route> {
             "/v1/leases:claim",
             "claim",
             handler!(claim_several),
-            "Asks for work of several queues, in order of preference.",
+            "Claims work from several queues, in order of preference.",
         )
         .waits()
         .repeated_by("request_id")
@@ -64,7 +64,8 @@ fn claims() -> Vec<Route> {
 }
 
 fn reports() -> Vec<Route> {
-    let results = "An answer for each item, in order; a stale token is an item's `lease_lost`.";
+    let results =
+        "A result for each item, in order. An item with a stale fencing token gets `lease_lost`.";
     vec![
         row(
             "/v1/leases:renew",
@@ -98,7 +99,7 @@ fn reports() -> Vec<Route> {
             "/v1/leases:release",
             "releaseLeases",
             handler!(release),
-            "Gives leases back; no attempt is spent.",
+            "Releases leases without using an attempt.",
         )
         .vital()
         .takes::<wire::ReleaseLeases>()
@@ -117,12 +118,12 @@ fn reports() -> Vec<Route> {
             "/v1/leases:revoke",
             "revokeLeases",
             handler!(revoke),
-            "Takes leases away at an operator's request; each counts as a lease loss.",
+            "Revokes leases at an operator's request; each counts as a lease loss.",
         )
         .needs(Right::Operate)
-        .param("reason", "string", "Why, for the audit log.")
+        .param("reason", "string", "A reason for the audit log.")
         .takes::<wire::RevokeLeases>()
-        .gives::<wire::RevokeResult>(200, "How many were live.")
+        .gives::<wire::RevokeResult>(200, "The number of leases revoked.")
         .refuses(&[Code::TenantNotFound]),
     ]
 }
@@ -145,7 +146,7 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         call.reaches_queue(queue)?;
     }
     if claim.queues.is_empty() && !call.rights.reaches_all_queues() {
-        let detail = "the token reaches some queues; name them instead of \"*\"";
+        let detail = "the token can access only some queues; name them instead of \"*\"";
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
     claim.owner = call.rights.owner();

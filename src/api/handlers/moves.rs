@@ -17,7 +17,7 @@ use punctual_state::reader::lists::{Listing, Size};
 use punctual_wire::{self as wire, limits};
 
 /// The parameter by which a dry run goes on.
-pub(super) const CURSOR: &str = "In a dry run: `moves.next_cursor` of the one before.";
+pub(super) const CURSOR: &str = "In a dry run: `moves.next_cursor` from the previous response.";
 /// Schedules between two looks at the clock.
 const PAGE: usize = 100;
 

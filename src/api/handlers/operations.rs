@@ -40,20 +40,20 @@ pub fn routes() -> Vec<Route> {
         Route::new("POST", COLLECTION, "createOperation", handler!(create))
             .says(
                 "operations",
-                "Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes.",
+                "Starts a bulk operation that replays, discards, cancels, pauses, resumes, updates or deletes everything that currently matches.",
             )
             .writes()
             .narrows()
             .takes::<wire::CreateOperation>()
             .gives::<wire::Operation>(201, "It has begun.")
-            .gives::<wire::Operation>(200, "A dry run: how much matches, and the first of it.")
+            .gives::<wire::Operation>(200, "The result of a dry run: the number of matches, and the first ones.")
             .refuses(&[Code::TenantNotFound, Code::QueueNotAllowed, Code::QuotaExceeded, Code::DiskReserve]),
         Route::new("GET", COLLECTION, "listOperations", handler!(list))
-            .says("operations", "Lists operations, newest first; ended ones for 30 days.")
+            .says("operations", "Lists operations, newest first. Finished operations are kept for 30 days.")
             .reads()
             .narrows()
             .lists()
-            .param("tenant", "string", "Only of this tenant.")
+            .param("tenant", "string", "Only events of this tenant.")
             .gives_page::<wire::Operation>("A page.")
             .refuses(&[Code::InvalidCursor]),
         Route::new("GET", "/v1/operations/{operation}", "getOperation", handler!(get))
@@ -66,19 +66,19 @@ pub fn routes() -> Vec<Route> {
             "/v1/operations/{operation}:pause",
             "pauseOperation",
             handler!(pause),
-            "Stops it until it is resumed.",
+            "Pauses an operation until it is resumed.",
         ),
         steers(
             "/v1/operations/{operation}:resume",
             "resumeOperation",
             handler!(resume),
-            "Lets it go on where it stopped, with new canaries if it has any.",
+            "Resumes an operation where it stopped, with new canaries if it uses them.",
         ),
         steers(
             "/v1/operations/{operation}:abort",
             "abortOperation",
             handler!(abort),
-            "Ends it; what was done stays done.",
+            "Aborts an operation. Changes already made are not undone.",
         ),
     ]
 }
@@ -102,11 +102,11 @@ pub(super) async fn begin(
     };
     if body.action == OperationAction::Backfill {
         let detail =
-            "has a call of its own: POST /v1/tenants/{tenant}/schedules/{schedule}:backfill";
+            "has its own endpoint: POST /v1/tenants/{tenant}/schedules/{schedule}:backfill";
         issues.add(&root.key("action"), "invalid", detail);
     }
     if body.action == OperationAction::DeleteTenant {
-        let detail = "has a call of its own: DELETE /v1/tenants/{tenant}";
+        let detail = "has its own endpoint: DELETE /v1/tenants/{tenant}";
         issues.add(&root.key("action"), "invalid", detail);
     }
     if body.mode.is_some() && body.action != OperationAction::Cancel {
@@ -128,7 +128,7 @@ pub(super) async fn begin(
     }
     let queue = wanted.selection.queue.as_deref();
     if !reaches(&call.rights, queue) {
-        let detail = "the token reaches some queues only: name one of them in /filter/queue";
+        let detail = "the token can access only some queues; name one of them in /filter/queue";
         return Err(Error::new(Code::QueueNotAllowed, detail));
     }
     if let Some(queue) = wanted.changes.as_ref().and_then(|set| set.queue.as_ref()) {
@@ -250,7 +250,7 @@ async fn steer(api: Arc<Api>, call: Call, to: Steer) -> Result<Reply, Error> {
     // Who does not reach it does not find it.
     let action = api.read_operation(&call, id)?.action;
     if action == OperationAction::DeleteTenant && !call.rights.may(Right::Administer) {
-        let detail = "the deletion of a tenant takes a token with the role admin";
+        let detail = "deleting a tenant needs a token with the role admin";
         return Err(Error::new(Code::Forbidden, detail));
     }
     let purpose = api.purpose(&call, body.reason)?;

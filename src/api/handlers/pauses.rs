@@ -58,7 +58,7 @@ fn pause_end(
             issues.add_at(
                 "/until".into(),
                 "invalid",
-                "belongs to a pause, not to a resume",
+                "is valid only for a pause, not for a resume",
             );
         }
         Some(until) if until <= now => {
@@ -66,7 +66,7 @@ fn pause_end(
             issues.add_at("/until".into(), "in_the_past", detail);
         }
         None if is_paused && body.ramp.is_some() => {
-            let detail = "needs until; or give it to the resume";
+            let detail = "needs until; otherwise send it with the resume request";
             issues.add_at("/ramp".into(), "invalid", detail);
         }
         _ => {}

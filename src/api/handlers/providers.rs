@@ -33,18 +33,18 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/queues/{queue}/steps:report",
             "reportStep",
             handler!(step),
-            "For the worker of a provider: reports an observation, and asks whether to send.",
+            "Used by a provider's worker to report an observation and ask whether to send a change.",
         )
         .takes::<wire::StepReport>()
-        .gives::<wire::StepAnswer>(200, "The call to make, or none."),
+        .gives::<wire::StepAnswer>(200, "The request to send to the provider, if any."),
         report(
             "/v1/queues/{queue}/scans:report",
             "reportScan",
             handler!(scan),
-            "For the worker of a provider: reports all its jobs.",
+            "Used by a provider's worker to report all of the provider's jobs.",
         )
         .takes::<wire::ScanReport>()
-        .gives::<wire::ScanAnswer>(200, "The lease is over."),
+        .gives::<wire::ScanAnswer>(200, "The scan's result. The lease has ended."),
         Route::new(
             "POST",
             "/v1/resources/{resource}:steer",
@@ -100,12 +100,12 @@ fn reads() -> [Route; 5] {
             "Lists the health of resources.",
         )
         .lists()
-        .param("collection", "string", "Only of this collection.")
+        .param("collection", "string", "Only this collection.")
         .param("provider", "string", "Only at this provider.")
         .param(
             "sync",
             "string",
-            "One state, or `all`; left out: all but `in_sync`.",
+            "One sync state, or `all`. Default: every state except `in_sync`.",
         )
         .gives_page::<wire::ResourceHealth>("A page."),
         read(
@@ -119,7 +119,7 @@ fn reads() -> [Route; 5] {
             "/v1/resources/{resource}/health",
             "getResourceHealth",
             handler!(health),
-            "Says whether a resource is as its manifest says.",
+            "Shows whether a resource matches its manifest.",
         )
         .gives::<wire::ResourceHealth>(200, "Its health.")
         .refuses(&[Code::ResourceNotFound]),
@@ -218,7 +218,7 @@ async fn unmanaged(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         if registry.provider(provider)?.is_none() {
             return Err(Error::new(
                 Code::ResourceNotFound,
-                "there is no such provider; apply a manifest of kind Provider",
+                "the provider does not exist; apply a manifest of kind Provider",
             ));
         }
         let jobs = registry

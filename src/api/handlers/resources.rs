@@ -31,10 +31,10 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/resources",
             "listResources",
             handler!(list),
-            "Lists what manifests manage, by kind and name.",
+            "Lists the resources that manifests manage, by kind and name.",
         )
         .lists()
-        .param("collection", "string", "Only of this collection.")
+        .param("collection", "string", "Only this collection.")
         .gives_page::<wire::ResourceSpec>("A page."),
         read(
             "/v1/resources/{resource}",
@@ -65,7 +65,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("POST", "/v1/policies:test", "testPolicy", handler!(test))
             .says(
                 "plans",
-                "Says what a policy would have said of the latest plans; stores nothing.",
+                "Tests a policy against the latest plans, without storing anything.",
             )
             .reads()
             .needs(Right::Administer)

@@ -14,7 +14,7 @@ use punctual_model::command::admin::{AdminCommand, DeleteTenant};
 use punctual_wire::{self as wire, limits};
 
 pub(super) fn route() -> Route {
-    const SAYS: &str = "Pauses and closes a tenant now, and removes all that it has after a hold. Abort the operation to keep it.";
+    const SAYS: &str = "Pauses and closes a tenant now, and deletes all its data after a hold period. Abort the operation to keep the tenant.";
     Route::new(
         "DELETE",
         "/v1/tenants/{tenant}",
@@ -27,9 +27,12 @@ pub(super) fn route() -> Route {
     .param(
         "hold",
         "string",
-        "How long nothing is removed; a day by default.",
+        "How long to wait before deleting any data. Default: one day.",
     )
-    .gives::<wire::Operation>(202, "The operation; a repeat answers the same one.")
+    .gives::<wire::Operation>(
+        202,
+        "The operation. A repeated request returns the same operation.",
+    )
     .refuses(&[
         Code::TenantNotFound,
         Code::Protected,

@@ -73,13 +73,13 @@ fn tenants() -> Vec<Route> {
             "/v1/tenants/{tenant}:pause",
             "pauseTenant",
             handler!(pause),
-            "Nothing of it fires or is granted until resumed.",
+            "Pauses a tenant: its schedules do not fire and its executions are not leased until it is resumed.",
         ),
         act(
             "/v1/tenants/{tenant}:resume",
             "resumeTenant",
             handler!(resume),
-            "Fires and grants again.",
+            "Resumes firing schedules and granting leases.",
         ),
         Route::new(
             "GET",
@@ -87,7 +87,7 @@ fn tenants() -> Vec<Route> {
             "tenantUsage",
             handler!(usage),
         )
-        .says("tenants", "What a tenant uses, beside its quotas.")
+        .says("tenants", "Shows a tenant's usage and quotas.")
         .reads()
         .gives::<wire::TenantUsage>(200, "The usage.")
         .refuses(NONE),
@@ -108,7 +108,7 @@ fn keys() -> Vec<Route> {
             "/v1/tenants/{tenant}/keys/{key}:pause",
             "pauseKey",
             handler!(pause_key),
-            "Grants nothing of it, in any queue, until resumed.",
+            "Pauses a concurrency key: none of its executions is leased, in any queue, until it is resumed.",
         ),
         act(
             "/v1/tenants/{tenant}/keys/{key}:resume",
@@ -349,7 +349,7 @@ async fn get_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         Some(shown) => Reply::json(200, &shown),
         None => Err(Error::new(
             Code::KeyNotFound,
-            "the key has no limits, and nothing of it is ready, leased or held back",
+            "the key has no limits and no ready, leased or parked executions",
         )),
     }
 }

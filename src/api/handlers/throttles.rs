@@ -34,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("PUT", pattern, id, handler!(put))
             .says(
                 "throttles",
-                "Sets limits that may end by themselves; `{}` lifts them.",
+                "Sets a throttle: extra limits that can expire automatically. `{}` removes them.",
             )
             .writes()
             .takes::<wire::Throttle>()
@@ -44,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("GET", pattern, id, handler!(get))
             .says(
                 "throttles",
-                "Reads its throttle; without one it has no bounds.",
+                "Reads the throttle. If none is set, it has no limits.",
             )
             .reads()
             .gives::<wire::Throttle>(200, "The throttle.")

@@ -32,8 +32,8 @@ pub fn routes() -> Vec<Route> {
     let makes = |route: Route| {
         route
             .asks_leader()
-            .param("reason", "string", "Why, for the audit log.")
-            .gives::<wire::NewToken>(201, "The token, with its secret: told this once.")
+            .param("reason", "string", "A reason for the audit log.")
+            .gives::<wire::NewToken>(201, "The token with its secret, which is shown only once.")
             .gives::<wire::NewToken>(200, "A dry run: the secret is empty.")
     };
     let none: &[Code] = &[Code::TokenNotFound];
@@ -46,7 +46,7 @@ pub fn routes() -> Vec<Route> {
             "/v1/tokens:mint",
             "mintToken",
             handler!(mint),
-            "Makes a token of the caller's own, which may no more than they may and ends with theirs.",
+            "Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent does.",
         ))
         .needs(Right::Known)
         .may_take::<wire::CreateToken>()
@@ -76,11 +76,11 @@ pub fn routes() -> Vec<Route> {
             ITEM,
             "revokeToken",
             handler!(revoke),
-            "Ends a token and those that it minted, at once. Everybody may end their own, and what they minted.",
+            "Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those derived from it.",
         )
         .needs(Right::Known)
         .asks_leader()
-        .param("reason", "string", "Why, for the audit log.")
+        .param("reason", "string", "A reason for the audit log.")
         .gives_bare(204, "Revoked.", "")
         .refuses(none),
     ]
@@ -107,7 +107,7 @@ fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option
     for (i, name) in names.iter().enumerate() {
         let bare = name.strip_suffix('*').unwrap_or(name);
         if let Err(why) = TokenId::new(bare) {
-            let detail = format!("{name:?} is no name, nor a prefix with * at the end: it {why}");
+            let detail = format!("{name:?} is not a valid name or a prefix ending in *: it {why}");
             issues.add(&at.index(i), "invalid_name", detail);
         }
     }
@@ -128,8 +128,7 @@ fn asked(issues: &mut Issues, body: wire::CreateToken, now: Timestamp) -> TokenS
     let tenants = names(issues, &root.key("tenants"), body.tenants);
     let queues = names(issues, &root.key("queues"), body.queues);
     if roles.contains(&Role::Admin) && (tenants.is_some() || queues.is_some()) {
-        let detail =
-            "an admin reaches everything; leave tenants and queues out, or choose operator";
+        let detail = "an admin token can access everything; omit tenants and queues, or use the role operator";
         issues.add(&place, "invalid", detail);
     }
     let life = body.expires_in;
@@ -153,7 +152,7 @@ fn name_of(issues: &mut Issues, text: Option<&str>) -> Option<TokenId> {
             issues.add(
                 &root.key("token"),
                 "required",
-                "is required: a name for people and the audit log",
+                "is required: a name that identifies the token in lists and in the audit log",
             );
             None
         }
@@ -177,7 +176,7 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: wire::CreateToken = call.body_or_default()?;
     let parent = own_token(&call)?;
     if parent.spec.parent.is_some() {
-        let detail = "a token that was minted cannot mint; use the one that it comes from";
+        let detail = "a derived token cannot mint tokens; use its parent token";
         return Err(Error::new(Code::Forbidden, detail));
     }
     let given = &parent.spec;
@@ -193,8 +192,7 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut spec = asked(&mut issues, body, api.leader.now());
     let name = issues.finish_with(name)?;
     if !is_within(&spec, given) {
-        let detail = "the token may do no more than the one that mints it: fewer roles, tenants and queues, and payloads only \
-                      if that one sees them";
+        let detail = "a derived token cannot have more roles, tenants or queues than its parent, and can read payloads only if its parent can";
         return Err(Error::new(Code::Forbidden, detail));
     }
     // The parent may have been rotated while this request waited.
@@ -297,7 +295,12 @@ async fn write(
     mut spec: TokenSpec,
     expect: Expect,
 ) -> Result<Reply, Error> {
-    let no_source = || Error::new(Code::Internal, "the system gives no random numbers");
+    let no_source = || {
+        Error::new(
+            Code::Internal,
+            "the operating system's random number generator failed",
+        )
+    };
     let secret = new_secret(api.runtime.as_ref()).ok_or_else(no_source)?;
     let fresh = TokenSecret {
         hash: hash(&secret),
@@ -333,7 +336,7 @@ fn find(api: &Api, call: &Call, name: &str) -> Result<Token, Error> {
 fn not_found() -> Error {
     Error::new(
         Code::TokenNotFound,
-        "there is no token of this name; it may have expired",
+        "no token has this name; it may have expired",
     )
 }
 
@@ -346,9 +349,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 fn own_token(call: &Call) -> Result<Arc<Token>, Error> {
-    let none = || {
-        unauthenticated("the call came without a token: there is nothing to show, or to mint from")
-    };
+    let none = || unauthenticated("the request has no token to show or to derive a token from");
     call.rights.token.clone().ok_or_else(none)
 }
 

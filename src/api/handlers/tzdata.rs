@@ -21,7 +21,7 @@ use punctual_wire::{self as wire, limits};
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/tzdata", "getTzdata", handler!(get))
-            .says("calendars", "Says which zone data is active.").reads().narrows()
+            .says("calendars", "Shows which time zone data is active.").reads().narrows()
             .gives::<wire::Tzdata>(200, "The active release."),
         Route::new("PUT", "/v1/tzdata", "putTzdata", handler!(put))
             .says("calendars", "Activates zone data on all nodes; schedules are replanned. A dry run lists what would move.")
@@ -95,7 +95,10 @@ fn release(body: &wire::PutTzdata, active: &ZoneData) -> Result<ZoneRelease, Err
             &limits::ZONES,
         ),
         Err(error) => {
-            let detail = format!("is no TZif file ({}): send what zic wrote", error.detail);
+            let detail = format!(
+                "is not a TZif file ({}); send the output of zic",
+                error.detail
+            );
             issues.add(&zones.key(&error.name), "time_zone_unreadable", detail);
         }
     }

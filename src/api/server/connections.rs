@@ -366,7 +366,7 @@ impl Exchange {
             if began.elapsed() >= ROOM_WAIT {
                 return Err(Error::new(
                     Code::TooManyRequests,
-                    "this node has as many bytes of requests and answers in hand as it may; try again shortly",
+                    "this node's buffers for requests and responses are full; try again shortly",
                 ));
             }
             self.all.make_room(more);

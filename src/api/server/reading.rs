@@ -82,7 +82,7 @@ fn single<'h>(head: &'h Parts, name: &str) -> Result<Option<&'h str>, Error> {
     let refuse = |why: &str| Error::new(Code::MalformedRequest, format!("the header {name} {why}"));
     match (values.next(), values.next()) {
         (None, _) => Ok(None),
-        (Some(_), Some(_)) => Err(refuse("is there twice; send it once")),
+        (Some(_), Some(_)) => Err(refuse("was sent twice; send it once")),
         (Some(value), None) => match value.to_str() {
             Ok(text) => Ok(Some(text)),
             Err(_) => Err(refuse("is not ASCII")),
@@ -99,8 +99,7 @@ pub(super) fn check(api: &Api, head: &Parts) -> Result<Credential, Error> {
         None => {}
         Some(coding) if coding.eq_ignore_ascii_case("chunked") => {}
         Some(coding) => {
-            let detail =
-                format!("the transfer coding {coding:?} is not known here; there is chunked");
+            let detail = format!("the transfer coding {coding:?} is not supported; use chunked");
             return Err(Error::new(Code::NotImplemented, detail));
         }
     }
@@ -148,7 +147,7 @@ fn check_caller(api: &Api, head: &Parts) -> Result<(), Error> {
             .strip_prefix("http://")
             .or_else(|| origin.strip_prefix("https://"));
         if !same.is_some_and(|origin| origin.eq_ignore_ascii_case(host)) {
-            let detail = format!("a page of {origin} may not call this node");
+            let detail = format!("a web page from {origin} may not send requests to this node");
             return Err(Error::new(Code::OriginRefused, detail));
         }
     }
@@ -160,7 +159,7 @@ fn check_caller(api: &Api, head: &Parts) -> Result<(), Error> {
         None | Some("same-origin" | "none") => Ok(()),
         Some(_) if is_visit => Ok(()),
         Some(_) => {
-            let detail = "a page of another origin may not call this node";
+            let detail = "a web page from another origin may not send requests to this node";
             Err(Error::new(Code::OriginRefused, detail))
         }
     }
@@ -207,7 +206,7 @@ fn too_large(length: u64) -> Error {
         }),
         ..Error::new(
             Code::BodyTooLarge,
-            format!("the body may have {max} bytes at most; send less at a time"),
+            format!("the body may have {max} bytes at most; send less in one request"),
         )
     }
 }
@@ -234,7 +233,7 @@ pub(super) async fn body(
     loop {
         let Ok(frame) = tokio::time::timeout_at(until, body.frame()).await else {
             let detail = format!(
-                "no megabyte, nor the end of the body, came within {} s",
+                "the body arrived too slowly: neither a megabyte nor its end came within {} s",
                 patience.as_secs()
             );
             return Err(Error::new(Code::RequestTimeout, detail));
@@ -299,7 +298,7 @@ pub(super) fn request(
 pub(super) fn unread_head(answer: &[u8], has_bare_feed: bool) -> Bytes {
     let is = |status: &[u8]| answer.get(9..12) == Some(status);
     let error = if is(b"431") || is(b"414") {
-        let detail = "the request line and the headers may have 64 KiB, in 100 headers";
+        let detail = "the request line and headers are limited to 64 KiB and 100 headers";
         Error::new(Code::HeadTooLarge, detail)
     } else {
         let detail = match has_bare_feed {

@@ -104,7 +104,7 @@ async fn respond(
     let mut reply = tokio::select! {
         biased;
         () = stream.until_cut() => {
-            let detail = "the request came too slowly while others waited for room; try again";
+            let detail = "the request arrived too slowly while other requests were waiting; try again";
             Reply::problem(&Error::new(Code::TooManyRequests, detail), "")
         }
         reply = reply(&shared, &exchange, request) => reply,

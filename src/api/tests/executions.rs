@@ -96,7 +96,7 @@ async fn an_idempotency_key_replays_one_body_in_one_scope() {
     // Made at 08:00: kept for a day, and to the end of the half day.
     let detail = conflict.body["detail"].as_str().unwrap();
     assert!(
-        detail.contains("holds until 2026-03-02T12:00:00.000Z"),
+        detail.contains("kept until 2026-03-02T12:00:00.000Z"),
         "{detail}"
     );
     let other = node

@@ -82,7 +82,7 @@ async fn a_claim_gets_what_an_explanation_says_can_go_and_nothing_else() {
             explained["summary"]
                 .as_str()
                 .unwrap()
-                .starts_with("worker w has had it since")
+                .starts_with("worker w has been running it since")
         );
     }
 }
@@ -110,7 +110,7 @@ async fn each_cause_has_its_sentence() {
         );
         assert_eq!(
             told("label").await,
-            "no worker of queue q shows the labels that it requires: gpu=yes"
+            "no worker of queue q has the required labels: gpu=yes"
         );
         let key = json!({"max_leased": 1});
         nodes.good("PUT /v1/tenants/default/keys/db", &key).await;
@@ -150,7 +150,7 @@ async fn each_cause_has_its_sentence() {
     nodes.cluster.elect(1);
     nodes.cluster.leader().await;
     let early = told("typo").await;
-    let since = format!("{nobody} since the leader took office at ");
+    let since = format!("{nobody} since the leader was elected at ");
     assert!(early.starts_with(&since), "{early}");
     nodes.cluster.pass(61_000).await;
     assert_eq!(told("typo").await, format!("{nobody} in the last minute"));

@@ -279,7 +279,7 @@ async fn who_comes_too_late_is_told_how_to_begin_anew() {
         late.body["detail"]
             .as_str()
             .unwrap()
-            .contains("to begin anew")
+            .contains("to start again")
     );
     // Who had read everything has missed nothing, however long ago.
     assert_eq!(

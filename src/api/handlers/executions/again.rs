@@ -52,13 +52,13 @@ pub(super) fn routes() -> Vec<Route> {
         .adds_work()
         .may_take::<wire::Replay>()
         .gives::<wire::Execution>(201, "The new execution; `replay_of` names the dead letter.")
-        .gives::<wire::Execution>(200, "The replay that there is already, or a dry run.")
+        .gives::<wire::Execution>(200, "The existing replay, or the result of a dry run.")
         .refuses(REPLAY),
         act(
             "/v1/tenants/{tenant}/executions/{execution}:retry_now",
             "retryExecutionNow",
             handler!(retry_now),
-            "Ends a backoff or delay early; one that may run already, or does, stays as it is.",
+            "Ends a backoff or delay early. An execution that is already ready or running is unchanged.",
         )
         .conditional()
         .may_take::<wire::RetryNow>()

@@ -24,7 +24,8 @@ use punctual_wire as wire;
 
 /// Between two looks at the end of the feed, so that a busy log wakes a consumer for many entries at once.
 const GATHER: Duration = Duration::from_millis(25);
-const ANEW: &str = "to begin anew, take `next` from GET /v1/events:poll, read the present state from the lists, and follow from that position";
+const ANEW: &str = "to start again, take `next` from GET /v1/events:poll, read the current state from the list endpoints, and \
+ follow the feed from that position";
 
 struct Filter {
     tenant: Option<String>,
@@ -46,7 +47,7 @@ impl Filter {
         let is_known =
             |action: &str| OBJECTS.contains(&action.split('.').next().unwrap_or_default());
         if let Some(action) = actions.iter().find(|action| !is_known(action)) {
-            let detail = format!("{action:?} begins with none of {}", OBJECTS.join(", "));
+            let detail = format!("{action:?} must begin with one of {}", OBJECTS.join(", "));
             return Err(Error::parameter("query:action", detail));
         }
         let tenant = text("tenant")?;
@@ -103,7 +104,8 @@ impl Consumer {
             None | Some("now") => FeedPosition::after(api.replica.read().token()),
             Some("oldest") => FeedPosition::after(feed::horizon(&api.replica.resident())),
             Some(text) => text.parse().map_err(|_| {
-                let detail = format!("{text:?} is no position; write 8123, 8123.4, oldest or now");
+                let detail =
+                    format!("{text:?} is not a valid position; write 8123, 8123.4, oldest or now");
                 Error::parameter(pointer, detail)
             })?,
         };
@@ -174,7 +176,9 @@ impl Consumer {
             ),
             Missed::Beyond(newest) => (
                 Code::EventsGone,
-                format!("the log ends at {newest}, so {position} is of another cluster; {ANEW}"),
+                format!(
+                    "the log ends at {newest}, so position {position} belongs to another cluster; {ANEW}"
+                ),
             ),
         };
         Error::new(code, detail)

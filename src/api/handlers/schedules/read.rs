@@ -316,7 +316,7 @@ pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         issues.add(
             &root.key("tenant"),
             "invalid",
-            "belongs to schedule_id or rule.calendars",
+            "is valid only with schedule_id or rule.calendars",
         );
     }
     let reached = owner
