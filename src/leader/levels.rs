@@ -57,7 +57,7 @@ pub(super) fn raise(
             tracing::info!(
                 from = level,
                 to,
-                "every node reads a higher feature level: raising the cluster's"
+                "every node supports a higher feature level; raising the cluster's level"
             );
             Some(parcel)
         }

@@ -78,7 +78,7 @@ pub enum Unavailable {
         retry_after: Millis,
     },
     /// Leadership was lost after the command was handed over: it may or may not have been applied.
-    #[error("leadership was lost while the command was under way; its fate is unknown")]
+    #[error("leadership was lost while the command was in progress; its outcome is unknown")]
     Unknown,
     /// The node stops.
     #[error("the node is stopping")]
@@ -88,7 +88,7 @@ pub enum Unavailable {
     TooLarge(String),
     /// A command uses something that a node of the cluster cannot read yet.
     #[error(
-        "not before all nodes run version {} or later; `punctual cluster status` shows what each node reads",
+        "this needs all nodes to run version {} or later; `punctual cluster status` shows what each node supports",
         env!("CARGO_PKG_VERSION")
     )]
     TooNew,

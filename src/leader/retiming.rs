@@ -49,7 +49,7 @@ pub(crate) fn start(shared: &Arc<Shared>) -> Option<AbortOnDrop> {
 async fn walk(shared: &Arc<Shared>, office: u64, offset: i64) -> Result<(), Fault> {
     tracing::warn!(
         corrected_ms = -offset,
-        "the clock was set: planning schedules and due times anew"
+        "the clock was changed; recalculating schedules and due times"
     );
     for tag in [keys::STATUS, keys::EXECUTION] {
         let mut left = Some(KeyRange::prefix(&[tag]));

@@ -39,12 +39,12 @@ pub enum DataDirError {
     },
     /// A restore did not come to its end.
     #[error(
-        "data directory {0}: a restore was cut off here, so there is no whole state in it; empty it and restore again"
+        "data directory {0}: a restore was cut off, so the data is incomplete; empty the directory and restore again"
     )]
     HalfRestored(PathBuf),
     /// A restore is for an empty directory.
     #[error(
-        "data directory {0} is not empty; a restore overwrites nothing: move what is there away, or name another --data-dir"
+        "data directory {0} is not empty, and a restore never overwrites data; move its contents away, or use another --data-dir"
     )]
     NotEmpty(PathBuf),
 }

@@ -55,7 +55,7 @@ pub(super) async fn identify(
                 config.node_id = drawn_id(name, rt.random_u64());
                 tracing::warn!(
                     id = config.node_id,
-                    "the cluster knows node {name} by another data directory: asking for its place under a new id"
+                    "the cluster knows node {name} by another data directory: asking to replace it under a new id"
                 );
             }
         }

@@ -43,7 +43,7 @@ pub(super) fn end_process(fault: &Fault) -> ! {
         Fault::Lost(what) | Fault::Diverged(what) => tracing::error!("this node stops: {what}"),
         _ => tracing::error!(
             %fault,
-            "this node stops: going on could lose data. Start it again; if this repeats, see the text above"
+            "this node stops: continuing could lose data. Start it again; if this repeats, see the error above"
         ),
     }
     std::process::exit(FAULT_STATUS)
@@ -72,16 +72,16 @@ pub(super) fn end_process_refused(
     match refusal {
         // It has forgotten its votes and what it acknowledged. Everything in the text: what is to be typed ends its line.
         Refusal::Replaced => tracing::error!(
-            "this node stops: its data directory is not the one that its number belongs to\n{}",
+            "this node stops: its node id belongs to a different data directory\n{}",
             way_back(config, by, last_known)
         ),
         Refusal::TooOld => tracing::error!(
-            "this node stops: the cluster of node {by} uses what version {version} does not know; upgrade this node: \
-             start it with the version of the other nodes. Its data is whole and will be used again"
+            "this node stops: the cluster of node {by} uses features that version {version} does not support; upgrade this node: \
+             start it with the version of the other nodes. Its data is intact and will be used again"
         ),
         Refusal::Removed => tracing::error!(
-            "this node stops: it was removed from the cluster, and its number is used up. To use the machine again, empty \
-             {dir}, and let it join under a node_id that was never used"
+            "this node stops: it was removed from the cluster, and its id cannot be reused. To use the machine again, empty {dir}, \
+             and let it join under a node_id that was never used"
         ),
     }
     std::process::exit(FAULT_STATUS)

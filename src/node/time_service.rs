@@ -45,7 +45,7 @@ pub(super) async fn wait(uptime: Millis, ask: impl AsyncFn() -> Option<String>) 
         }
     };
     if timeout(left, set).await.is_err() {
-        tracing::warn!("the clock is not synchronised; starting all the same");
+        tracing::warn!("the clock is not synchronised; starting anyway");
     }
 }
 

@@ -38,8 +38,8 @@ impl Unreadable {
         if !self.is_told.swap(true, Ordering::AcqRel) {
             tracing::error!(
                 %fault,
-                "part of the state cannot be read, and no other node has it: requests for it are answered 500, the rest goes \
-                 on. Check the disk"
+                "part of the state cannot be read, and no other node has it: requests for it fail with 500, and other requests \
+                 still work. Check the disk"
             );
         }
     }
@@ -50,8 +50,8 @@ pub(super) fn stop_if_damaged(replica: Arc<Replica>) -> impl Fn() {
     move || {
         if let Some(fault) = replica.store().damage() {
             end_process(&Fault::Lost(format!(
-                "it cannot lead without a part of its state that cannot be read ({fault}), and no other node has it. Check the \
-                 disk. If this comes again after a start: punctual backup restore"
+                "it cannot be the leader because part of its state cannot be read ({fault}), and no other node has it. Check the \
+                 disk. If this repeats after a restart, run: punctual backup restore"
             )));
         }
     }

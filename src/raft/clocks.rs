@@ -79,7 +79,7 @@ impl Clocks {
             if said.differs == Some(true) && before != Some(true) {
                 tracing::error!(
                     node = said.node,
-                    "its state differs from this node's: replace the one that stops, or compare them with `punctual store verify --peer`"
+                    "the other node's state differs from this node's: replace the node that stops, or compare them with `punctual store verify --peer`"
                 );
             }
         }

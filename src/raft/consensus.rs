@@ -151,8 +151,7 @@ pub(super) async fn check_majority<R: NodeRuntime>(
         }
     }
     Err(MembershipError::Refused(format!(
-        "{} of {} voters would not answer (node {}), and the cluster could decide nothing any more: start them again, \
-         or remove those first",
+        "{} of {} voters would be unreachable (node {}), so the cluster would lose its majority: start them again, or remove them first",
         silent.len(),
         voters.len(),
         silent.join(", node ")
@@ -409,7 +408,7 @@ impl<R: NodeRuntime> Consensus for RaftNode<R> {
             // An error means that the core task panicked, which the watch task has reported.
             let _panicked = shared.raft.shutdown().await;
             if let Err(fault) = R::blocking(|| shared.remembered.write()) {
-                tracing::warn!(%fault, "what other nodes' logs held was not written down");
+                tracing::warn!(%fault, "could not save the known log positions of other nodes");
             }
         })
     }

@@ -103,7 +103,7 @@ pub enum ProposeError {
     #[error("too many proposals in flight")]
     Overloaded,
     /// It was appended, then leadership was lost: it may or may not commit, now or later.
-    #[error("leadership was lost after the proposal was appended; its fate is unknown")]
+    #[error("leadership was lost after the proposal was appended; its outcome is unknown")]
     Unknown,
     /// This node is stopping. The fate of what was in flight is unknown.
     #[error("the node is stopping")]
@@ -150,7 +150,7 @@ pub enum MembershipError {
     #[error("refused: {0}")]
     Refused(String),
     /// It was proposed, then leadership was lost: look at the membership again.
-    #[error("leadership was lost while the change was under way; its fate is unknown")]
+    #[error("leadership was lost while the change was in progress; its outcome is unknown")]
     Unknown,
     /// This node is stopping.
     #[error("the node is stopping")]
@@ -330,7 +330,7 @@ pub enum ForwardError {
     #[error("node {0} is unreachable")]
     Unreachable(u64),
     /// It was sent, and no answer came: it may have been carried out.
-    #[error("no answer from node {0}; the request may have been carried out")]
+    #[error("no response from node {0}; the request may have been carried out")]
     Unknown(u64),
     /// The request or answer is larger than 8 MiB.
     #[error("message too large")]

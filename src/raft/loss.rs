@@ -24,8 +24,7 @@ pub fn other_voters(applied: &Applied, id: u64) -> Result<usize, Fault> {
 #[must_use]
 pub fn unreadable(fault: &Fault) -> Fault {
     Fault::Lost(format!(
-        "it cannot read its own state ({fault}), and the other nodes have it whole. Check the disk. If this comes again after \
-         a start: {WAY_BACK}"
+        "it cannot read its own state ({fault}); the other nodes have intact copies. Check the disk. If this repeats after a restart: {WAY_BACK}"
     ))
 }
 

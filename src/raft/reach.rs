@@ -62,7 +62,7 @@ impl Reach {
                 let failed = ways.entry(node).or_default().fail(Instant::now());
                 drop(ways);
                 if let Some(calls) = failed {
-                    tracing::warn!(node, calls, %why, "calls to another node fail; the next line about it comes in a minute");
+                    tracing::warn!(node, calls, %why, "requests to another node are failing; this is logged at most once a minute");
                 }
             }
         }

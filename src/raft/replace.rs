@@ -120,7 +120,7 @@ pub(super) async fn step<R: NodeRuntime>(
         remove(shared, other).await?;
     }
     let waits = if is_heard(shared, old) {
-        format!("node {old} was heard a moment ago")
+        format!("node {old} was still responding a moment ago")
     } else if !members.learners.contains_key(&id) {
         add_learner(shared, id, address).await?;
         tracing::warn!(
@@ -128,7 +128,7 @@ pub(super) async fn step<R: NodeRuntime>(
             new = id,
             "replacing a lost disk: the new node is a learner"
         );
-        "this node is a learner and gets the log".to_owned()
+        "this node is a learner and is receiving the log".to_owned()
     } else if auto && shared.settings.auto_replace {
         return exchange(shared, old, id).await.map(|()| Progress::Votes);
     } else {

@@ -22,7 +22,7 @@ use punctual_state::resident::Resident;
 
 /// Why a node with a doubtful clock hands over.
 const CLOCK_DOUBTED: &str =
-    "the cluster's clocks do not confirm this node's; check its time synchronisation";
+    "the other nodes' clocks do not confirm this node's clock; check its time synchronisation";
 /// Pause before the others' clocks are looked at again.
 const EVIDENCE: Duration = Duration::from_millis(50);
 /// Pause before a newly elected leader asks again: Raft refuses its proposals until a majority has answered its first
@@ -127,8 +127,8 @@ async fn judge_clock(shared: &Shared, term: u64) -> Result<Option<i64>, Ended> {
                 if !state.accepted {
                     tracing::error!(
                         ahead_ms = state.ahead_ms,
-                        "nobody confirms this node's wall clock: time goes on without it. If the clock is right, run \
-                         `punctual cluster accept-clock`"
+                        "no other node confirms this node's wall clock, so cluster time advances without it. If the clock is \
+                         right, run `punctual cluster accept-clock`"
                     );
                 }
                 return Ok(correction);

@@ -87,7 +87,7 @@ impl Head {
         let odd = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
         let len = stream.read_u32_le().await? as usize;
         if len < HEAD || len - HEAD > max {
-            return Err(odd(format!("a frame of {len} bytes; the bound is {max}")));
+            return Err(odd(format!("a frame has {len} bytes; the limit is {max}")));
         }
         let kind = match stream.read_u8().await? {
             0 => Kind::Request,

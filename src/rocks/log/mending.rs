@@ -59,7 +59,7 @@ fn set_aside(data_dir: &Path, why: &str) -> Result<(), Fault> {
     let to = data_dir.join(format!("log-damaged-{number}"));
     fs::rename(data_dir.join("log"), &to)
         .map_err(|e| Fault::storage(format!("rename the log to {}", to.display()), e))?;
-    tracing::warn!(why, path = %to.display(), "the log does not open and was set aside; delete it when nobody needs it");
+    tracing::warn!(why, path = %to.display(), "the log cannot be opened and was set aside; delete it when it is no longer needed");
     Ok(())
 }
 
