@@ -124,9 +124,12 @@ class Programs:
             process.kill()
             process.communicate()
 
-    def start(self, program: str, *words: object, **environment: object) -> subprocess.Popen[str]:
+    def command(self, program: str) -> list[str]:
         of = LANGUAGES[self.language]
-        command = [of.command, str(of.tests / f"{program}.{of.ending}"), *map(str, words)]
+        return [of.command, str(of.tests / f"{program}.{of.ending}")]
+
+    def start(self, program: str, *words: object, **environment: object) -> subprocess.Popen[str]:
+        command = [*self.command(program), *map(str, words)]
         more = {"PUNCTUAL_QUEUE": self.queue, "PUNCTUAL_JOURNAL": str(self.journal)}
         more.update({name: str(value) for name, value in environment.items()})
         with open(f"{self.journal}.log", "a") as log:
@@ -267,6 +270,36 @@ class Python(Programs, unittest.TestCase):
 @unittest.skipUnless(is_wanted("typescript"), "not asked for")
 class TypeScript(Programs, unittest.TestCase):
     language = "typescript"
+
+
+@unittest.skipUnless(is_wanted("go"), "not asked for")
+class Go(Programs, unittest.TestCase):
+    language = "go"
+
+    def command(self, program: str) -> list[str]:
+        """clients/go/check builds the programs."""
+        return [str(Path(os.environ["GO_PROGRAMS"]) / program)]
+
+    def test_batched_submissions_survive_leader_kills_exactly_once(self) -> None:
+        load = self.start("load", self.queue, 1_000_000, 0)
+        output = load.stdout
+        assert output
+        submitted: list[str] = []
+        for _ in range(2):
+            submitted += itertools.islice(output, 100)
+            dead = cluster.kill_leader()
+            submitted += itertools.islice(output, 300)
+            # A full pipe would stop the submissions, so it is read while the node restarts.
+            with ThreadPoolExecutor(1) as pool:
+                restart = pool.submit(cluster.run, "start", str(dead))
+                while not restart.done():
+                    submitted += itertools.islice(output, 10)
+                restart.result()
+        load.send_signal(signal.SIGTERM)
+        submitted += output
+        assert load.wait(PATIENCE) == 0
+        stored = punctual.pages(cluster.client.list_executions, "default", queue=self.queue, page_size=1_000)
+        assert sorted(one["execution_id"] for one in stored) == sorted(map(str.strip, submitted))
 
 
 if __name__ == "__main__":

@@ -1,0 +1,222 @@
+package punctual
+
+import (
+	"container/list"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"regexp"
+	"sync"
+	"time"
+
+	"punctual/api"
+)
+
+const (
+	inFlightMax = 2
+	itemsMax    = 1000
+	bytesMax    = 1 << 20
+)
+
+var (
+	isSubmitPath = regexp.MustCompile(`^/v1/tenants/[^/?]+/executions$`).MatchString
+	// Other keys might be read differently in a header and in a body.
+	isPlainKey = regexp.MustCompile(`^[!#-~]+$`).MatchString
+)
+
+// batcher combines concurrent submissions into batch requests.
+//
+// There is no timer. A submission is sent at once unless inFlightMax requests are in flight, and those that had to wait
+// travel together. Each has its own idempotency key, so it can be retried alone or in a batch without running twice.
+type batcher struct {
+	client *Client
+
+	mu     sync.Mutex
+	queues map[string]*submitQueue // by path, while a request is in flight
+	// Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
+	singlyUntil time.Time
+}
+
+type submitQueue struct {
+	path    string
+	senders int
+	waiting list.List // of *submission
+	lastTry error
+}
+
+type submission struct {
+	ctx     context.Context
+	request *request
+	done    chan outcome
+}
+
+// outcome is a response body or an error. With neither, the submission must be sent alone.
+type outcome struct {
+	content []byte
+	err     error
+}
+
+type batchResult struct {
+	ExecutionID string          `json:"execution_id"`
+	Execution   json.RawMessage `json:"execution"`
+	Result      struct {
+		Status  int          `json:"status"`
+		Problem *api.Problem `json:"problem"`
+	} `json:"result"`
+}
+
+func (r *request) isMinimal() bool { return r.Header.Get("Prefer") == "return=minimal" }
+
+// accepts reports whether a batch can express the request.
+func (b *batcher) accepts(r *request) bool {
+	if b == nil || r.Method != http.MethodPost || len(r.Query) > 0 || r.content == nil || !isSubmitPath(r.Path) {
+		return false
+	}
+	return isPlainKey(r.Header.Get("Idempotency-Key")) && (len(r.Header) == 1 || len(r.Header) == 2 && r.isMinimal())
+}
+
+func (b *batcher) submit(ctx context.Context, r *request) ([]byte, error) {
+	b.mu.Lock()
+	if time.Now().Before(b.singlyUntil) || ctx.Err() != nil {
+		b.mu.Unlock()
+		return b.client.send(ctx, r)
+	}
+	queue := b.queues[r.Path]
+	if queue == nil {
+		queue = &submitQueue{path: r.Path}
+		b.queues[r.Path] = queue
+	}
+	if queue.senders < inFlightMax {
+		queue.senders++
+		b.mu.Unlock()
+		return b.submitLone(ctx, queue, r)
+	}
+	one := &submission{ctx, r, make(chan outcome, 1)}
+	place := queue.waiting.PushBack(one)
+	b.mu.Unlock()
+	select {
+	case result := <-one.done:
+		if result.content == nil && result.err == nil {
+			return b.client.send(ctx, r)
+		}
+		return result.content, result.err
+	case <-ctx.Done():
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		queue.waiting.Remove(place)
+		return nil, &UnavailableError{Err: ctx.Err(), lastTry: queue.lastTry}
+	}
+}
+
+// submitLone takes a turn for the first try only: a submission that a quota holds back must not block the others.
+func (b *batcher) submitLone(ctx context.Context, queue *submitQueue, r *request) ([]byte, error) {
+	content, err := func() ([]byte, error) {
+		defer b.passTurn(queue)
+		return b.client.try(ctx, r, tryTimeMax)
+	}()
+	if err == nil {
+		return content, nil
+	}
+	if err = b.client.pause(ctx, r, err); err != nil {
+		return nil, err
+	}
+	return b.client.send(ctx, r)
+}
+
+// passTurn sends the next batch, if any submissions wait.
+func (b *batcher) passTurn(queue *submitQueue) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var batch []*submission
+	for size := 0; queue.waiting.Len() > 0 && len(batch) < itemsMax; {
+		first := queue.waiting.Front()
+		if size += len(first.Value.(*submission).request.content); size > bytesMax && batch != nil {
+			break
+		}
+		batch = append(batch, queue.waiting.Remove(first).(*submission))
+	}
+	if batch != nil {
+		go b.sendBatch(queue, batch)
+	} else if queue.senders--; queue.senders == 0 {
+		delete(b.queues, queue.path)
+	}
+}
+
+// sendBatch retries until every submission has an outcome or its caller has given up.
+func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
+	defer b.passTurn(queue)
+	var retries request
+	for {
+		if batch = filter(batch, func(one *submission) bool { return one.ctx.Err() == nil }); batch == nil {
+			return
+		}
+		results, err := b.tryBatch(queue.path, batch)
+		var unavailable *UnavailableError
+		if errors.As(err, &unavailable) {
+			b.mu.Lock()
+			queue.lastTry = unavailable.Err
+			b.mu.Unlock()
+			_ = b.client.pause(context.Background(), &retries, err) // fails only when its context ends
+			continue
+		}
+		b.noticeOldServer(err)
+		for i, one := range batch {
+			// One malformed item rejects the whole batch. Sent alone, each gets its own response.
+			if err != nil || len(results) != len(batch) {
+				one.done <- outcome{}
+			} else {
+				one.done <- results[i].outcome(one.request)
+			}
+		}
+		return
+	}
+}
+
+func (b *batcher) tryBatch(path string, batch []*submission) ([]batchResult, error) {
+	items, keys, header := make([]json.RawMessage, len(batch)), make([]string, len(batch)), http.Header{}
+	for i, one := range batch {
+		items[i], keys[i] = one.request.content, one.request.Header.Get("Idempotency-Key")
+		if !one.request.isMinimal() {
+			header.Set("Prefer", "return=representation")
+		}
+	}
+	content, err := encode(map[string]any{"items": items, "idempotency_keys": keys})
+	if err != nil {
+		return nil, err
+	}
+	r := &request{Request: api.Request{Method: http.MethodPost, Path: path + ":batch", Header: header}, content: content}
+	var response struct{ Items []batchResult }
+	content, err = b.client.try(context.Background(), r, least(tryTimeMax, b.client.timeout))
+	err = decodeResponse(content, err, &response)
+	return response.Items, err
+}
+
+func (b *batcher) noticeOldServer(err error) {
+	var refused *RefusedError
+	if !errors.As(err, &refused) {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, field := range refused.Errors {
+		if field.Pointer == "/idempotency_keys" {
+			b.singlyUntil = time.Now().Add(time.Minute)
+		}
+	}
+}
+
+func (result batchResult) outcome(r *request) outcome {
+	status, problem := result.Result.Status, result.Result.Problem
+	switch {
+	case status/100 == 2 && r.isMinimal():
+		content, err := encode(map[string]string{"execution_id": result.ExecutionID})
+		return outcome{content, err}
+	case status/100 == 2 && len(result.Execution) > len("null"):
+		return outcome{content: result.Execution}
+	case status == http.StatusConflict && problem != nil && problem.Code != "idempotency_in_progress":
+		return outcome{err: &RefusedError{*problem}}
+	}
+	// Sent alone, the item gets its own Retry-After, or an error that points into its own body.
+	return outcome{}
+}

@@ -1,0 +1,313 @@
+// Package punctual is the Go client of the Punctual job scheduler.
+//
+// A [Task] ties a name to the types of its arguments and result. A [Client] enqueues tasks and reaches the whole HTTP API,
+// and a [Worker] runs them.
+package punctual
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path"
+	"strconv"
+	"strings"
+	"time"
+
+	"punctual/api"
+)
+
+const (
+	tryTimeMax       = 10 * time.Second
+	responseBytesMax = 256 << 20
+)
+
+// A field that Punctual's response to a POST always has, by the end of the path. A proxy's own "200 {}" lacks it.
+var expectedField = map[string]string{
+	"executions": "execution_id", "executions:batch": "items", "schedules": "rule", "schedules:batch": "items",
+	"leases:claim": "leases", "leases:renew": "results", "leases:report": "results",
+}
+
+// RefusedError means that the server rejected the request. Code is stable, and Detail has the cause and the fix.
+// The code is "not_punctual" for a redirect, and for a response that is not Punctual's JSON.
+type RefusedError struct {
+	api.Problem
+}
+
+func (e *RefusedError) Error() string {
+	return fmt.Sprintf("punctual: %s: %s", e.Code, or(e.Detail, e.Title))
+}
+
+// UnavailableError means that no node accepted the request before the timeout or the end of the context.
+// A write may have happened.
+type UnavailableError struct {
+	// Err is the context's error if the context ended, else the failure of the last try.
+	Err error
+
+	lastTry    error
+	retryAfter time.Duration
+	isBusy     bool // another node would not help
+}
+
+func (e *UnavailableError) Error() string {
+	if e.lastTry != nil {
+		return fmt.Sprintf("punctual: %v; last try: %v", e.Err, e.lastTry)
+	}
+	return fmt.Sprintf("punctual: %v", e.Err)
+}
+
+func (e *UnavailableError) Unwrap() error { return e.Err }
+
+// Client is a client of one cluster. Create one and share it between goroutines.
+type Client struct {
+	api.Calls
+
+	tenant, token string
+	timeout       time.Duration
+	transport     http.RoundTripper
+	nodes         nodes
+	batcher       *batcher
+}
+
+// NewClient checks the configuration and returns a client. It does not connect yet.
+func NewClient(config Config) (*Client, error) {
+	c := &Client{
+		tenant:    or(config.Tenant, os.Getenv("PUNCTUAL_TENANT"), "default"),
+		timeout:   or(config.Timeout, 30*time.Second),
+		transport: config.Transport,
+	}
+	c.Caller, c.nodes.avoided = c, map[int]avoidance{}
+	var err error
+	if c.nodes.servers, err = serverURLs(config.Servers); err != nil {
+		return nil, err
+	}
+	if c.token, err = findToken(config.Token); err != nil {
+		return nil, err
+	}
+	if c.transport == nil {
+		if c.transport, err = defaultTransport(c.nodes.servers); err != nil {
+			return nil, err
+		}
+	}
+	if !config.DisableBatching {
+		c.batcher = &batcher{client: c, queues: map[string]*submitQueue{}}
+	}
+	return c, nil
+}
+
+// Tenant returns the tenant in which tasks are enqueued.
+func (c *Client) Tenant() string { return c.tenant }
+
+// Close closes the idle connections. The client remains usable.
+func (c *Client) Close() { (&http.Client{Transport: c.transport}).CloseIdleConnections() }
+
+// Call sends any request, with retries, and decodes the response into out unless out is nil.
+// Retries are safe because a POST carries an idempotency key and every other method is idempotent.
+func (c *Client) Call(ctx context.Context, given api.Request, out any) error {
+	r, err := newRequest(given)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.timeout+r.wait)
+	defer cancel()
+	var content []byte
+	if c.batcher.accepts(r) {
+		content, err = c.batcher.submit(ctx, r)
+	} else {
+		content, err = c.send(ctx, r)
+	}
+	return decodeResponse(content, err, out)
+}
+
+// callOnce makes one try, for callers that have their own rules for retries.
+func (c *Client) callOnce(ctx context.Context, within time.Duration, given api.Request, out any) error {
+	r, err := newRequest(given)
+	if err != nil {
+		return err
+	}
+	content, err := c.try(ctx, r, within)
+	return decodeResponse(content, err, out)
+}
+
+func decodeResponse(content []byte, err error, out any) error {
+	if err != nil || out == nil {
+		return err
+	}
+	if err := decode(content, out); err != nil {
+		return fmt.Errorf("punctual: cannot decode the response: %w", err)
+	}
+	return nil
+}
+
+// request is a request with the state of its retries.
+type request struct {
+	api.Request
+	content     json.RawMessage
+	wait        time.Duration // how long the server was asked to wait
+	backoff     backoff
+	failedNodes int
+	lastTry     error
+}
+
+func newRequest(given api.Request) (r *request, err error) {
+	r = &request{Request: given}
+	r.Header = http.Header{}
+	for name, values := range given.Header {
+		for _, value := range values {
+			if strings.IndexFunc(value, func(c rune) bool { return c < ' ' || c == 0x7f }) >= 0 {
+				return nil, fmt.Errorf("punctual: the header %s contains a control character", name)
+			}
+			r.Header.Add(name, value)
+		}
+	}
+	if !strings.HasPrefix(r.Path, "/") {
+		return nil, fmt.Errorf("punctual: the path %q does not start with a slash", r.Path)
+	}
+	if r.Body != nil {
+		if r.content, err = encode(r.Body); err != nil {
+			return nil, fmt.Errorf("punctual: cannot encode the request: %w", err)
+		}
+	}
+	if revision := r.Header.Get("If-Match"); revision != "" && revision != "*" {
+		r.Header.Set("If-Match", `"`+strings.Trim(revision, `"`)+`"`)
+	}
+	// A claim is repeated under its request_id, and the server rejects a key there.
+	if r.Method == http.MethodPost && !strings.Contains(r.Path, "/leases:") && r.Header.Get("Idempotency-Key") == "" {
+		r.Header.Set("Idempotency-Key", randomID())
+	}
+	waitMS, _ := strconv.ParseInt(r.Query.Get("wait_ms"), 10, 64)
+	if claim, ok := r.Body.(api.Claim); ok {
+		waitMS = deref(claim.WaitMS)
+	}
+	r.wait = milliseconds(greatest(waitMS, 0))
+	return r, nil
+}
+
+func milliseconds(count int64) time.Duration { return time.Duration(count) * time.Millisecond }
+
+func (c *Client) send(ctx context.Context, r *request) ([]byte, error) {
+	for {
+		content, err := c.try(ctx, r, tryTimeMax)
+		if err == nil {
+			return content, nil
+		}
+		if err = c.pause(ctx, r, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// pause waits until the next try after a failure, or returns the error that ends the request.
+func (c *Client) pause(ctx context.Context, r *request, err error) error {
+	var failure *UnavailableError
+	if !errors.As(err, &failure) {
+		return err
+	}
+	if ctx.Err() == nil {
+		r.lastTry = failure.Err
+	}
+	if r.failedNodes++; failure.isBusy || r.failedNodes >= len(c.nodes.servers) {
+		r.failedNodes = 0
+		timer := time.NewTimer(r.backoff.next(failure.retryAfter))
+		defer timer.Stop()
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+	}
+	if ctx.Err() != nil {
+		return &UnavailableError{Err: ctx.Err(), lastTry: r.lastTry}
+	}
+	return nil
+}
+
+// try sends the request to one node. The error is an *UnavailableError if another try may succeed.
+func (c *Client) try(ctx context.Context, r *request, within time.Duration) ([]byte, error) {
+	node := c.nodes.current()
+	server := c.nodes.servers[node]
+	limited, cancel := context.WithTimeout(ctx, within+r.wait)
+	defer cancel()
+	sent, err := http.NewRequestWithContext(limited, r.Method, server+r.Path, bytes.NewReader(r.content))
+	if err != nil {
+		return nil, fmt.Errorf("punctual: %w", err)
+	}
+	if len(r.Query) > 0 {
+		sent.URL.RawQuery = r.Query.Encode()
+	}
+	sent.Header = r.Header.Clone()
+	sent.Header.Set("Accept", "application/json")
+	sent.Header.Set("User-Agent", "punctual-go")
+	if r.content != nil {
+		sent.Header.Set("Content-Type", "application/json")
+	}
+	if c.token != "" {
+		sent.Header.Set("Authorization", "Bearer "+c.token)
+	}
+	// Not an http.Client: following a redirect would turn a POST into a GET, which succeeds and stores nothing.
+	response, err := c.transport.RoundTrip(sent)
+	var content []byte
+	if err == nil {
+		content, err = io.ReadAll(io.LimitReader(response.Body, responseBytesMax))
+		response.Body.Close()
+	}
+	if err != nil {
+		// A deadline counts against the node: with short deadlines, a node that hangs would otherwise be kept.
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.nodes.failed(node)
+		}
+		return nil, &UnavailableError{Err: fmt.Errorf("%s: %w", server, err)}
+	}
+	if response.StatusCode < 300 && r.isExpected(response.StatusCode, content) {
+		c.nodes.responded(node, strings.TrimRight(response.Header.Get("X-Leader"), "/"))
+		return content, nil
+	}
+	return nil, c.failure(node, response, content)
+}
+
+func (r *request) isExpected(status int, content []byte) bool {
+	parent, last := path.Split(r.Path)
+	field := ""
+	if r.Method == http.MethodPost {
+		field = expectedField[last]
+	} else if r.Method == http.MethodPut && strings.HasSuffix(parent, "/schedules/") {
+		field = "rule"
+	}
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(content, &fields) != nil || fields == nil {
+		return field == "" && status == http.StatusNoContent
+	}
+	return field == "" || fields[field] != nil
+}
+
+func (c *Client) failure(node int, response *http.Response, content []byte) error {
+	server, status := c.nodes.servers[node], response.StatusCode
+	var problem api.Problem
+	if status < 400 || json.Unmarshal(content, &problem) != nil || problem.Code == "" {
+		problem = api.Problem{Code: "not_punctual", Detail: fmt.Sprintf(
+			"the response of %s (%d) is not from Punctual; check the server URL: %.200q", server, status, content)}
+		if status/100 == 3 {
+			problem.Detail = fmt.Sprintf("%s redirects to %q (%d). Redirects are not followed: configure the final URL",
+				server, response.Header.Get("Location"), status)
+		}
+	}
+	problem.Status = int64(status)
+	failure := &UnavailableError{Err: fmt.Errorf("%s: %d %s", server, status, problem.Detail)}
+	switch {
+	case status == 429 || problem.Code == "idempotency_in_progress":
+		failure.isBusy = true
+	case status == 408 || status == 502 || status == 503 || status == 504 || status == 507:
+		c.nodes.failed(node)
+	default:
+		return &RefusedError{problem}
+	}
+	// A leader election ends long before one second, the shortest time that Retry-After can express.
+	if problem.Code != "stopping" && problem.Code != "no_leader" && problem.Code != "outcome_unknown" {
+		seconds, _ := strconv.Atoi(response.Header.Get("Retry-After"))
+		failure.retryAfter = time.Duration(least(seconds, 3600)) * time.Second
+	}
+	return failure
+}

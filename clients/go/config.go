@@ -1,0 +1,107 @@
+package punctual
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// Config configures a [Client]. The zero value reads the same environment variables as the CLI.
+type Config struct {
+	// Servers has the URLs of the nodes. Default: PUNCTUAL_SERVER, separated by commas, else http://127.0.0.1:7070.
+	Servers []string
+	// Token is the API token. Default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN.
+	Token string
+	// Tenant is the tenant of tasks. Default: PUNCTUAL_TENANT, else "default".
+	Tenant string
+	// Timeout limits a request including its retries. A long poll adds its own wait. Default: 30 s.
+	Timeout time.Duration
+	// Transport sends the requests. The default trusts PUNCTUAL_CA_FILE, else the system's authorities.
+	Transport http.RoundTripper
+	// DisableBatching sends each submission in a request of its own.
+	DisableBatching bool
+}
+
+var isToken = regexp.MustCompile(`^[!-~]+$`).MatchString
+
+func serverURLs(given []string) (urls []string, err error) {
+	for _, text := range strings.Split(or(strings.Join(given, ","), os.Getenv("PUNCTUAL_SERVER"), "127.0.0.1:7070"), ",") {
+		if text = strings.TrimSpace(text); text == "" {
+			continue
+		}
+		if !strings.Contains(text, "://") {
+			text = "http://" + text
+		}
+		parsed, err := url.Parse(strings.TrimRight(text, "/"))
+		if err != nil || (parsed.Scheme != "http" && parsed.Scheme != "https") || parsed.Hostname() == "" ||
+			parsed.Path != "" || parsed.RawQuery != "" || parsed.User != nil {
+			return nil, fmt.Errorf("punctual: %q is not the address of a server; write http://host:port or https://host:port", text)
+		}
+		urls = append(urls, parsed.Scheme+"://"+parsed.Host)
+	}
+	if urls == nil {
+		return nil, fmt.Errorf("punctual: no server given; write http://host:port")
+	}
+	return urls, nil
+}
+
+func findToken(token string) (string, error) {
+	source := "Config.Token"
+	if path := os.Getenv("PUNCTUAL_TOKEN_FILE"); token == "" && path != "" {
+		content, err := readText(path, 1<<16)
+		if err != nil {
+			return "", fmt.Errorf("punctual: cannot read PUNCTUAL_TOKEN_FILE: %w", err)
+		}
+		token, source = string(content), path
+	} else if token == "" {
+		if token, source = os.Getenv("PUNCTUAL_TOKEN"), "PUNCTUAL_TOKEN"; token == "" {
+			return "", nil
+		}
+	}
+	if token = strings.TrimSpace(token); !isToken(token) {
+		return "", fmt.Errorf("punctual: %s must contain one token and nothing else", source)
+	}
+	return token, nil
+}
+
+func defaultTransport(servers []string) (http.RoundTripper, error) {
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 64, IdleConnTimeout: 30 * time.Second}
+	path := os.Getenv("PUNCTUAL_CA_FILE")
+	if path == "" || !strings.Contains(strings.Join(servers, ","), "https://") {
+		return transport, nil
+	}
+	content, err := readText(path, 4<<20)
+	if err != nil {
+		return nil, fmt.Errorf("punctual: cannot read PUNCTUAL_CA_FILE: %w", err)
+	}
+	transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+	if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(content) {
+		return nil, fmt.Errorf("punctual: PUNCTUAL_CA_FILE %s has no certificate in PEM format", path)
+	}
+	return transport, nil
+}
+
+// readText reads a file of ASCII text. Windows editors and PowerShell save it with a byte order mark, or as UTF-16.
+func readText(path string, limit int64) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	content, err := io.ReadAll(io.LimitReader(file, limit+1))
+	if int64(len(content)) > limit {
+		return nil, fmt.Errorf("%s is larger than %d bytes", path, limit)
+	}
+	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
+		content = bytes.ReplaceAll(content[2:], []byte{0}, nil)
+	}
+	return bytes.TrimPrefix(content, []byte("\ufeff")), err
+}
