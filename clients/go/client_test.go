@@ -103,7 +103,8 @@ func TestTheEnvironmentOfTheCLI(t *testing.T) {
 	t.Setenv("PUNCTUAL_SERVER", " "+server.URL+"/,")
 	t.Setenv("PUNCTUAL_TENANT", "shop")
 	t.Setenv("PUNCTUAL_TOKEN", "overridden")
-	save("PUNCTUAL_CA_FILE", "\ufeff"+string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	save("PUNCTUAL_CA_FILE", "\ufeff"+strings.ReplaceAll(string(authority), "\n", "\r"))
 	for _, content := range []string{"ab", "\ufeffab\r\n", "\xff\xfea\x00b\x00\r\x00\n\x00", "\xfe\xff\x00a\x00b"} {
 		save("PUNCTUAL_TOKEN_FILE", content)
 		must(newTask[int, int]().Enqueue(ctx, must(NewClient(Config{})), 1))
@@ -119,6 +120,7 @@ func TestTheEnvironmentOfTheCLI(t *testing.T) {
 func TestGeneratedCalls(t *testing.T) {
 	client, id := connect(nil), "s"+randomID()
 	schedule := api.Schedule{Kind: api.Ptr("report"), Description: api.Ptr("text"), Rule: api.Rule{Cron: api.Ptr("0 9 * * MON")}}
+	schedule.Rule.TimeZone = api.Ptr("Europe/Berlin")
 	created := must(client.PutSchedule(ctx, "default", id, schedule, nil))
 	unchanged := &api.PatchScheduleOptions{IfMatch: *created.Revision}
 	equal(t, deref(must(client.PatchSchedule(ctx, "default", id, map[string]any{"description": nil}, unchanged)).Description), "")

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -73,7 +74,11 @@ func findToken(token string) (string, error) {
 }
 
 func defaultTransport(servers []string) (http.RoundTripper, error) {
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 64, IdleConnTimeout: 30 * time.Second}
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 64, IdleConnTimeout: 30 * time.Second,
+		// A connection attempt can outlive the request that started it.
+		DialContext: (&net.Dialer{Timeout: tryTimeMax}).DialContext, TLSHandshakeTimeout: tryTimeMax,
+	}
 	path := os.Getenv("PUNCTUAL_CA_FILE")
 	if path == "" || !strings.Contains(strings.Join(servers, ","), "https://") {
 		return transport, nil
@@ -103,5 +108,6 @@ func readText(path string, limit int64) ([]byte, error) {
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		content = bytes.ReplaceAll(content[2:], []byte{0}, nil)
 	}
+	content = bytes.ReplaceAll(bytes.ReplaceAll(content, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 	return bytes.TrimPrefix(content, []byte("\ufeff")), err
 }
