@@ -145,8 +145,8 @@ fn what_failed_is_seen_and_runs_again() {
     node.says("punctual execution retry a", "a runs again as");
     let retry = "punctual execution retry --state dead_lettered --since 1h --queue mail";
     node.says(&format!("{retry} --dry-run"), "2 would be affected");
-    node.says(&format!("{retry} --wait"), "2 made");
-    node.says(&format!("{retry} --dry-run"), "0 would be dealt with\n");
+    node.says(&format!("{retry} --wait"), "2 created");
+    node.says(&format!("{retry} --dry-run"), "0 would be affected\n");
     node.says(
         &format!("! {retry} --until 2h"),
         "is later than the end of the range",

@@ -128,6 +128,16 @@ fn library_config(cluster: &str, s: &RaftSettings, elects: bool) -> Result<Arc<C
     config.validate().map(Arc::new).map_err(|e| fault_of(&e))
 }
 
+impl NodeParts {
+    fn check(&self) -> Result<(), Fault> {
+        self.settings.check()?;
+        match self.id {
+            0 => Err(Fault::invariant("node ids begin at 1")),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl<R: NodeRuntime> RaftNode<R> {
     /// Opens log and state, and starts Raft. Call it inside the runtime that Raft shall run on. The returned handler
     /// must be given to the peer listener.
@@ -135,10 +145,7 @@ impl<R: NodeRuntime> RaftNode<R> {
     /// # Errors
     /// Bad settings; a log or state that cannot be read or that contradict each other.
     pub async fn start(parts: NodeParts) -> Result<(Self, Arc<dyn PeerHandler>), Fault> {
-        parts.settings.check()?;
-        if parts.id == 0 {
-            return Err(Fault::invariant("node ids begin at 1"));
-        }
+        parts.check()?;
         super::loss::compare(parts.log.as_ref(), parts.machine.as_ref())?;
         let recall = super::recall::Recall::new(&parts.log.status()?, parts.remembered.is_copy());
         let config = library_config(&parts.cluster, &parts.settings, recall.is_done())?;

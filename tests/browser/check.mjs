@@ -214,8 +214,8 @@ const viewer = await visitor({}, punctual('token', 'create', 'vera', '--role', '
 await says(viewer, 'dead letters in weather');
 await Promise.all([one.goto(base + pages.execution), viewer.goto(base + pages.execution)]);
 const refreshed = page => page.evaluate(async () => (await fetch(location.href)).text());
-assert.match(await refreshed(one), /city/);
-for (const html of [await viewer.content(), await refreshed(viewer)]) assert.doesNotMatch(html, /city|href="\/do\//);
+assert.match(await refreshed(one), /\bcity\b/);
+for (const html of [await viewer.content(), await refreshed(viewer)]) assert.doesNotMatch(html, /\bcity\b|href="\/do\//);
 assert.equal(await viewer.evaluate(async url => (await fetch(url, { method: 'POST' })).status, trigger), 403);
 console.log('a viewer gets no buttons and no payloads, also not from a page that was just drawn for somebody else');
 await Promise.all([context.close(), viewer.context().close()]);

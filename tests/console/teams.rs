@@ -143,7 +143,7 @@ fn executions_are_found_by_label_and_time_and_failures_are_readable() {
     let item = json!({"execution_id": "run-a", "attempt": 1, "fencing_token": lease["fencing_token"], "error": error});
     teams.api(
         "POST",
-        "queues/pay/leases:fail",
+        "leases:fail",
         &json!({"worker_id": "w", "leases": [item]}),
     );
     teams.submit("default", "run-b", "42");
