@@ -64,7 +64,7 @@ struct Texts {
 impl CertificateFiles {
     fn read(&self) -> Result<Texts, String> {
         let read = |path: &Path| {
-            std::fs::read(path)
+            punctual_base::text::read_pem(path)
                 .map_err(|error| format!("{} cannot be read: {error}", path.display()))
         };
         Ok(Texts {

@@ -21,6 +21,7 @@ pub mod record;
 pub mod rt;
 pub mod rule;
 pub mod system;
+pub mod text;
 pub mod time;
 pub mod vocabulary;
 pub mod width;

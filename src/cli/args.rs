@@ -129,7 +129,8 @@ impl Connection {
             return Ok(None);
         };
         let path_is = |why: String| Failure::usage(format!("{} {why}", path.display()));
-        let pem = std::fs::read(path).map_err(|e| path_is(format!("cannot be read: {e}")))?;
+        let pem = punctual_base::text::read_pem(path)
+            .map_err(|e| path_is(format!("cannot be read: {e}")))?;
         let read = Authorities::read(&pem).map_err(|e| path_is(e.to_string()))?;
         Ok(Some(read))
     }
@@ -145,7 +146,7 @@ impl Connection {
             Some(path) => {
                 let unreadable =
                     |why| Failure::usage(format!("{} cannot be read: {why}", path.display()));
-                let text = std::fs::read_to_string(path).map_err(unreadable)?;
+                let text = punctual_base::text::read_secret(path).map_err(unreadable)?;
                 (path.display().to_string(), text)
             }
             None => match std::env::var(NAME) {

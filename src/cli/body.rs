@@ -4,7 +4,6 @@
 //! values keep their text, and a name that is there twice stays so; flags override the file.
 
 use std::fmt;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -13,10 +12,8 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use super::failure::Failure;
+use punctual_base::text;
 use punctual_wire::Json;
-
-/// Largest file that is read.
-const FILE_MAX: u64 = 8 << 20;
 
 /// An object under way: its members in the order of the file, then those that only flags gave.
 #[derive(Clone, Debug, Default)]
@@ -148,10 +145,10 @@ impl<'de> Deserialize<'de> for Body {
 /// A payload on the command line.
 #[derive(Debug, Args)]
 pub(super) struct PayloadArgs {
-    /// What the worker is given, as JSON.
+    /// The payload for the worker, as JSON.
     #[arg(long, value_name = "JSON", conflicts_with = "payload_file")]
     payload: Option<String>,
-    /// The same from a file; `-` is standard input.
+    /// Read the payload from a JSON file; `-` is standard input.
     #[arg(long, value_name = "FILE")]
     payload_file: Option<PathBuf>,
 }
@@ -165,7 +162,7 @@ impl PayloadArgs {
         };
         Json::from_text(text).map(Some).map_err(|e| {
             Failure::usage(format!(
-                "{name}: {e}; a text is JSON only in quotes, such as '\"text\"'"
+                "{name}: {e}; a JSON string needs quotes, such as '\"text\"'"
             ))
         })
     }
@@ -173,29 +170,18 @@ impl PayloadArgs {
 
 /// The text of a file; `-` is standard input.
 pub(super) fn read_text(path: &Path) -> Result<String, Failure> {
-    let bytes = read_bytes(path)?;
-    String::from_utf8(bytes)
-        .map_err(|e| Failure::usage(format!("{}: is not UTF-8: {e}", path.display())))
+    text::decode(&read_bytes(path)?).map_err(|error| unreadable(path, &error))
 }
 
 /// The bytes of a file; `-` is standard input.
 pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
-    let failed = |e: std::io::Error| Failure::usage(format!("{}: {e}", path.display()));
-    let mut bytes = Vec::new();
-    let source: Box<dyn Read> = if path == Path::new("-") {
-        Box::new(std::io::stdin())
-    } else {
-        Box::new(std::fs::File::open(path).map_err(failed)?)
+    let bytes = match path == Path::new("-") {
+        true => text::read_bytes(std::io::stdin()),
+        false => std::fs::File::open(path).and_then(text::read_bytes),
     };
-    source
-        .take(FILE_MAX + 1)
-        .read_to_end(&mut bytes)
-        .map_err(failed)?;
-    if bytes.len() as u64 > FILE_MAX {
-        return Err(Failure::usage(format!(
-            "{}: has more than 8 MiB",
-            path.display()
-        )));
-    }
-    Ok(bytes)
+    bytes.map_err(|error| unreadable(path, &error))
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
+    Failure::usage(format!("{}: {error}", path.display()))
 }

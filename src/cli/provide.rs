@@ -40,7 +40,7 @@ pub(super) async fn run(
 }
 
 async fn serve(config: &Path, connection: &Connection, output: &Output) -> Result<Code, Failure> {
-    let text = std::fs::read_to_string(config).map_err(|e| format!("cannot be read: {e}"));
+    let text = punctual_base::text::read(config).map_err(|e| format!("cannot be read: {e}"));
     let providers = text.and_then(|text| crate::provider::read(&text));
     let providers =
         providers.map_err(|why| Failure::usage(format!("{}: {why}", config.display())))?;

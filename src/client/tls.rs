@@ -25,8 +25,9 @@ impl Authorities {
     /// [`Error::Settings`] when there is none, or one that cannot be read.
     pub fn read(pem: &[u8]) -> Result<Self, Error> {
         let wrong = |why: String| Error::Settings(format!("holds no certificates in PEM: {why}"));
+        let pem = punctual_wire::text::pem(pem).map_err(|error| wrong(error.to_string()))?;
         let mut store = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(pem) {
+        for certificate in CertificateDer::pem_slice_iter(&pem) {
             let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
             store
                 .add(certificate)

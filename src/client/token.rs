@@ -25,7 +25,7 @@ impl ApiToken {
     /// # Errors
     /// [`Error::Settings`], which says nothing of the text.
     pub fn read(text: &str) -> Result<Self, Error> {
-        let text = text.trim();
+        let text = punctual_wire::text::trim(text);
         match !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic()) {
             true => Ok(Self(Arc::from(text))),
             false => Err(Error::Settings(

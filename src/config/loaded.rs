@@ -40,7 +40,7 @@ impl Loaded {
         let (mut config, places) = match file {
             None => (ServeConfig::default(), Places::new()),
             Some(path) => {
-                let text = std::fs::read_to_string(path);
+                let text = punctual_base::text::read(path);
                 let text = text.map_err(|e| ConfigError::unreadable(path, &e))?;
                 read::parse(&text).map_err(|problems| ConfigError::in_file(path, problems))?
             }

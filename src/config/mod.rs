@@ -429,9 +429,7 @@ impl ServeConfig {
 
 /// Reads a `peer_secret_file`. The error names the file and never quotes it.
 pub(crate) fn read_peer_secret(path: &std::path::Path) -> Result<PeerSecrets, String> {
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-    PeerSecrets::read(&text).map_err(|why| format!("{} {why}", path.display()))
+    PeerSecrets::read_file(path).map_err(|why| format!("{} {why}", path.display()))
 }
 
 #[cfg(test)]

@@ -48,7 +48,10 @@ pub struct ConfigError {
 
 impl ConfigError {
     pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> Self {
-        let message = format!("cannot be read: {error}; give the path of a TOML file to --config");
+        let message = match error.kind() {
+            std::io::ErrorKind::InvalidData => format!("cannot be read: {error}"),
+            _ => format!("cannot be read: {error}; give the path of a TOML file to --config"),
+        };
         Self::in_file(path, vec![Problem::of_key("", message)])
     }
 

@@ -18,13 +18,18 @@ const RANDOM_DELAY_MAX: u32 = 1_440;
 /// Never fails: what cannot be taken is in [`Plan::refusals`]. `check` is asked at most once per line.
 #[must_use]
 pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
-    let (marked, body) = match file.strip_prefix("\u{feff}".as_bytes()) {
+    let decoded = punctual_base::text::to_utf8(file);
+    let file = decoded.as_deref().unwrap_or(file);
+    let (marked, body) = match file.strip_prefix(punctual_base::text::MARK.as_bytes()) {
         Some(body) => (true, body),
         None => (false, file),
     };
     // An empty file has no line, a mark alone has one.
     let lines = || lines(body).take(if file.is_empty() { 0 } else { usize::MAX });
-    let texts: Vec<Result<&str, String>> = lines().map(text).collect();
+    let texts: Vec<Result<&str, String>> = match &decoded {
+        Ok(_) => lines().map(text).collect(),
+        Err(error) => lines().map(|_| Err(error.to_string())).collect(),
+    };
     let mut reader = Reader::new(&texts, options, check);
     for (i, (line, bytes)) in texts.iter().zip(lines()).enumerate() {
         match line {

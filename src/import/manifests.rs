@@ -43,7 +43,7 @@ impl Document {
 /// # Errors
 /// The first mistake of syntax.
 pub fn read(text: &str, is_toml: bool) -> Result<Vec<Document>, (Place, String)> {
-    let text = text.trim_start_matches('\u{feff}');
+    let text = text.trim_start_matches(punctual_base::text::MARK);
     let documents = match is_toml {
         true => Toml::read(text)?,
         false => tree::documents(text, plain)?,

@@ -17,6 +17,7 @@ use crate::crontab::{Plan, Refusal};
 use punctual_api::convert::{rule::RuleContext, schedule::definition};
 use punctual_api::issues::{At, Issues};
 use punctual_base::ids::{ScheduleId, TenantId};
+use punctual_base::text;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 
@@ -138,10 +139,13 @@ pub fn read(
     context: Context<'_>,
     names: &mut BTreeSet<String>,
 ) -> Reading {
-    let body = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file);
+    let decoded = text::to_utf8(file);
+    let file = decoded.as_deref().unwrap_or(file);
+    let body = file.strip_prefix(text::MARK.as_bytes()).unwrap_or(file);
+    let undecoded = decoded.as_ref().err().map(|error| (1, error.to_string()));
     let text = String::from_utf8_lossy(body).replace("\r\n", "\n");
     let mut account = Account::new(format, &text, context, names);
-    match (not_text(body), format) {
+    match (undecoded.or_else(|| not_text(body)), format) {
         (Some(objection), _) => account.refuse_file(objection),
         (None, Format::Systemd) => systemd::read(&text, &mut account),
         (None, Format::Kubernetes) => tree::read(&text, &mut account, kubernetes::object),

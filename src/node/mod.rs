@@ -128,11 +128,10 @@ fn given_token(config: &ServeConfig) -> Result<Option<String>, String> {
     let Some(path) = &config.admin_token_file else {
         return Ok(None);
     };
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-    let token = text.trim();
+    let token = punctual_base::text::read_secret(path);
+    let token = token.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
     match Credential::of_header(&format!("Bearer {token}")) {
-        Ok(_) => Ok(Some(token.to_owned())),
+        Ok(_) => Ok(Some(token)),
         Err(_) => Err(format!(
             "{} holds no token; make one with: echo \"punctual_$(openssl rand -hex 32)\"",
             path.display()

@@ -48,7 +48,7 @@ impl Http {
         let pem = config
             .ca_file
             .as_ref()
-            .map(std::fs::read)
+            .map(punctual_base::text::read_pem)
             .transpose()
             .map_err(|e| format!("ca_file cannot be read: {e}"))?;
         let authorities = pem
@@ -71,10 +71,9 @@ impl Http {
         let mut headers = Vec::from_iter(token.map(|token| ("idempotency-key", token.to_owned())));
         if let Some(path) = &self.config.token_file {
             // Each time, so that it can be rotated.
-            let secret = tokio::fs::read_to_string(path)
-                .await
+            let secret = punctual_base::text::read_secret(path)
                 .map_err(|e| format!("token_file cannot be read: {e}"))?;
-            headers.push(("authorization", format!("Bearer {}", secret.trim())));
+            headers.push(("authorization", format!("Bearer {secret}")));
         }
         let request = Request {
             method,

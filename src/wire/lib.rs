@@ -130,6 +130,9 @@ pub use provider::{
     StepAnswer, StepPayload, StepReport,
 };
 pub use punctual_base::system;
+// For the client, which reads token, secret and certificate files.
+#[doc(hidden)]
+pub use punctual_base::text;
 pub use punctual_base::vocabulary::{
     BlockedBy, ChangeAction, DriftClass, DriftKind, PlanStatus, PolicyStatus, ProviderType,
     QuarantineCause, ResourceAction, ResourceKind, RuleEffect, SendOutcome, StepKind, StepPurpose,

@@ -3,7 +3,6 @@
 //! Invariant: every hash is computed again here, so a node and a file are judged alike and neither is believed.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -92,8 +91,9 @@ impl Report {
     }
 
     fn read(&mut self, path: &Path) -> std::io::Result<()> {
-        for (line, number) in BufReader::new(File::open(path)?).split(b'\n').zip(1_u64..) {
-            match serde_json::from_slice(&line?) {
+        for line in punctual_base::text::lines(File::open(path)?)? {
+            let (number, line) = line?;
+            match serde_json::from_str(&line) {
                 Ok(item) => self.take(&item),
                 Err(_) => self.problem(format!("line {number} is no link of an export")),
             }

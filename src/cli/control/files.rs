@@ -16,7 +16,7 @@ use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
 use punctual_calendar::ZoneData;
 use punctual_model::control::{ResourceKind, ResourceName};
-use punctual_wire::{FieldError, Manifest, ProviderSpec, limits};
+use punctual_wire::{FieldError, Manifest, ProviderSpec};
 
 /// Ends circles of links too.
 const DEPTH_MAX: usize = 32;
@@ -59,15 +59,6 @@ fn files(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Fail
     Ok(())
 }
 
-fn text_of(path: &Path) -> io::Result<String> {
-    let max = limits::BODY_BYTES.max;
-    let text = io::read_to_string(io::Read::take(fs::File::open(path)?, max + 1))?;
-    match text.len() > limits::BODY_BYTES.longest() {
-        true => Err(io::Error::other(format!("it has more than {max} bytes"))),
-        false => Ok(text),
-    }
-}
-
 fn mistake(path: &Path, document: &Document, pointer: &str, detail: &str) -> String {
     let (line, column) = document.place_of(pointer);
     let field = pointer
@@ -86,7 +77,7 @@ impl Manifests {
             let is_toml = path
                 .extension()
                 .is_some_and(|ending| ending.eq_ignore_ascii_case("toml"));
-            let documents = text_of(&path)
+            let documents = punctual_base::text::read(&path)
                 .map_err(|why| format!(" cannot be read: {why}"))
                 .and_then(|text| {
                     manifests::read(&text, is_toml)

@@ -170,7 +170,7 @@ impl Move {
     }
 
     fn rewrite(&self, manifest: &Manifest) -> std::io::Result<()> {
-        let old = fs::read_to_string(&self.file)?;
+        let old = punctual_base::text::read(&self.file)?;
         let head = old
             .split_inclusive('\n')
             .take_while(|line| line.starts_with('#'));

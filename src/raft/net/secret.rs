@@ -5,11 +5,15 @@
 //! 2. Proofs are compared in constant time, by the crate that makes them.
 
 use std::fmt;
+use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
+
+use punctual_base::text::{self, MARK};
 
 /// Bytes of a proof.
 pub(super) const PROOF: usize = 32;
@@ -31,6 +35,10 @@ pub(super) enum Side {
 pub(super) struct Secret([u8; 32]);
 
 impl Secret {
+    fn of(word: &str) -> Self {
+        Self(Sha256::digest(word.as_bytes()).into())
+    }
+
     fn mac(&self, side: Side, said: &[&[u8]]) -> Hmac<Sha256> {
         // A key of one block, filled up with zeros, as HMAC does with shorter ones.
         let mut key = [0; 64];
@@ -59,11 +67,19 @@ impl Secret {
 /// who reach a peer port are taken by their word.
 /// Clones share their content, so that [`Self::replace`] reaches all of them.
 #[derive(Clone, Default)]
-pub struct PeerSecrets(Arc<Mutex<[Secret; 2]>>);
+pub struct PeerSecrets(Arc<Mutex<Keys>>);
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Keys {
+    /// The secrets that this node proves to a caller.
+    offered: [Secret; 2],
+    /// Both secrets, with and without a byte order mark. Version 0.1 takes the mark of a file as part of its first secret.
+    accepted: [Secret; 4],
+}
 
 impl PartialEq for PeerSecrets {
     fn eq(&self, other: &Self) -> bool {
-        self.both() == other.both()
+        self.keys() == other.keys()
     }
 }
 
@@ -81,44 +97,72 @@ impl PeerSecrets {
     /// # Errors
     /// What is wrong and what to do; nothing of the text.
     pub fn read(text: &str) -> Result<Self, String> {
-        let words: Vec<&str> = text.split_whitespace().collect();
-        if words.iter().any(|word| !LETTERS.contains(&word.len())) {
+        let words: Vec<&str> = text::trim(text).split_whitespace().collect();
+        let (new, earlier) = match words[..] {
+            [] => return Err(format!("is empty; {HOW}")),
+            [only] => (only, only),
+            [new, earlier] => (new, earlier),
+            _ => {
+                return Err(
+                    "holds more than two secrets; keep the new one and the one before it".into(),
+                );
+            }
+        };
+        let marked = |word: &str| format!("{MARK}{word}");
+        let is_marked = text.starts_with(&marked(new));
+        let fits = |word: &str| {
+            LETTERS.contains(&word.len())
+                || (is_marked && word == new && LETTERS.contains(&marked(word).len()))
+        };
+        if !fits(new) || !fits(earlier) {
             return Err(format!(
                 "is shorter than 32 letters or longer than 256; {HOW}"
             ));
         }
-        let secret = |word: &str| Secret(Sha256::digest(word.as_bytes()).into());
-        match words.as_slice() {
-            [] => Err(format!("is empty; {HOW}")),
-            [only] => Ok(Self::of([secret(only); 2])),
-            [new, earlier] => Ok(Self::of([secret(new), secret(earlier)])),
-            _ => Err("holds more than two secrets; keep the new one and the one before it".into()),
+        let accepted = [new, earlier, &marked(new), &marked(earlier)].map(Secret::of);
+        let [new, earlier, marked_new, _] = accepted;
+        let offered = [if is_marked { marked_new } else { new }, earlier];
+        Ok(Self::of(Keys { offered, accepted }))
+    }
+
+    /// Reads the secrets of a file.
+    ///
+    /// # Errors
+    /// What is wrong and what to do; nothing of the text.
+    pub fn read_file(path: &Path) -> Result<Self, String> {
+        let unreadable = |error| format!("cannot be read: {error}");
+        let bytes = File::open(path).and_then(text::read_bytes);
+        let bytes = bytes.map_err(unreadable)?;
+        let text = text::decode(&bytes).map_err(unreadable)?;
+        match bytes.starts_with(MARK.as_bytes()) {
+            true => Self::read(&format!("{MARK}{text}")),
+            false => Self::read(&text),
         }
     }
 
-    fn of(secrets: [Secret; 2]) -> Self {
-        Self(Arc::new(Mutex::new(secrets)))
+    fn of(keys: Keys) -> Self {
+        Self(Arc::new(Mutex::new(keys)))
     }
 
-    fn both(&self) -> [Secret; 2] {
+    fn keys(&self) -> Keys {
         *self.0.lock()
     }
 
     /// Uses `new` for connections that are opened from now on.
     pub fn replace(&self, new: &Self) {
-        let new = new.both();
+        let new = new.keys();
         *self.0.lock() = new;
     }
 
     /// Whether there is one.
     #[must_use]
     pub fn are_set(&self) -> bool {
-        self.both() != [Secret::default(); 2]
+        self.keys() != Keys::default()
     }
 
     /// One proof by each secret, so that the other side finds one that it knows.
     pub(super) fn prove(&self, side: Side, said: &[&[u8]]) -> [[u8; PROOF]; 2] {
-        self.both().map(|secret| secret.prove(side, said))
+        self.keys().offered.map(|secret| secret.prove(side, said))
     }
 
     /// The secret that both sides know, if one of `proofs` was made with it.
@@ -127,7 +171,7 @@ impl PeerSecrets {
             let mut each = proofs.chunks_exact(PROOF);
             each.any(|proof| secret.mac(side, said).verify_slice(proof).is_ok())
         };
-        self.both().into_iter().find(proven)
+        self.keys().accepted.into_iter().find(proven)
     }
 }
 
@@ -168,6 +212,37 @@ mod tests {
             assert!(meet(a, b));
         }
         assert!(!meet(&old, &new));
+    }
+
+    /// The handshake: the caller finds a secret among the listener's proofs, and proves that one.
+    fn connects(caller: &PeerSecrets, listener: &PeerSecrets) -> bool {
+        let proofs = listener.prove(Side::Listener, &[]).concat();
+        let secret = caller.shared(Side::Listener, &[], &proofs);
+        let proof = secret.map(|secret| secret.prove(Side::Caller, &[]));
+        proof.is_some_and(|proof| listener.shared(Side::Caller, &[], &proof).is_some())
+    }
+
+    #[test]
+    fn a_byte_order_mark_separates_neither_current_nodes_nor_those_of_version_0_1() {
+        let current = |text: &str| PeerSecrets::read(text).expect("secrets");
+        let released = |text: &str| {
+            let words: Vec<_> = text.split_whitespace().map(Secret::of).collect();
+            let offered = [words[0], words[words.len() - 1]];
+            let accepted = [offered[0], offered[1], offered[0], offered[1]];
+            PeerSecrets::of(Keys { offered, accepted })
+        };
+        let talk = |a: &PeerSecrets, b: &PeerSecrets| connects(a, b) && connects(b, a);
+        let clean = [OLD.to_owned(), format!("{NEW}\r\n{OLD}"), NEW.to_owned()];
+        let marked = clean.clone().map(|text| format!("{MARK}{text}"));
+        let files = || clean.iter().chain(&marked);
+        for (a, b) in files().flat_map(|a| files().map(move |b| (a, b))) {
+            let share = [OLD, NEW].iter().any(|s| a.contains(s) && b.contains(s));
+            assert_eq!(talk(&current(a), &current(b)), share, "{a:?} {b:?}");
+            if talk(&released(a), &released(b)) {
+                assert!(talk(&current(a), &released(b)), "{a:?} {b:?}");
+            }
+        }
+        assert!(PeerSecrets::read(&format!("{MARK}{}", "a".repeat(29))).is_ok());
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Sent {
 }
 
 impl Secrets {
-    /// What a secret of a tenant holds now, without the line end.
+    /// What a secret of a tenant holds now, without the white space around it.
     pub(super) fn value(&self, tenant: &str, name: &str) -> Result<String, String> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
         if name.is_empty() || !name.chars().all(is_name) {
@@ -51,7 +51,7 @@ impl Secrets {
         }
         let is_default = tenant == "default";
         if let Some(value) = variable(name).filter(|_| is_default) {
-            return Ok(value);
+            return Ok(punctual_wire::text::trim(&value).to_owned());
         }
         let file = match is_default {
             true => name.to_owned(),
@@ -63,9 +63,8 @@ impl Secrets {
                  a node http_calls.secrets), where the file {file} holds it"
             ));
         };
-        let text = std::fs::read_to_string(dir.join(&file));
-        let text = text.map_err(|why| format!("secret {file} cannot be read: {why}"))?;
-        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+        let value = punctual_wire::text::read_secret(dir.join(&file));
+        value.map_err(|why| format!("secret {file} cannot be read: {why}"))
     }
 
     /// Puts values in the place of `${NAME}`, and notes them in `sent`.
@@ -148,7 +147,7 @@ mod tests {
     fn values_stand_in_the_place_of_names() {
         let dir = std::env::temp_dir().join(format!("punctual-secrets-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        std::fs::write(dir.join("api_key"), "s3cret\n").unwrap();
+        std::fs::write(dir.join("api_key"), "\u{feff}s3cret \r\n").unwrap();
         let secrets = Secrets(Some(dir.clone()));
         for (text, expected) in [
             ("Bearer ${api_key}", "Bearer s3cret"),
