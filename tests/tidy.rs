@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 /// Between crates cargo checks this. Exact in both directions: an allowance that nothing uses fails too.
 const ROOMS: &[(&str, &[&str])] = &[
     ("src/base/time", &[]),
+    ("src/base/http_job", &["src/base/time"]),
     ("src/base/width", &[]),
     ("src/base/limits", &["src/base/width"]),
     ("src/base/ids", &["src/base/limits"]),

@@ -14,6 +14,7 @@
 pub mod canary;
 pub mod fault;
 pub mod framing;
+pub mod http_job;
 pub mod ids;
 pub mod limits;
 pub mod pace;

@@ -2,16 +2,20 @@
 //!
 //! Callers: `client`. Invariant: whether a call may be repeated is decided here and nowhere else.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::Error;
+use super::foreign::is_foreign;
+use super::lenient::{self, UnknownValue};
 use super::retry::random_id;
 use super::segment;
 use super::transport::{Request, Response, TransportError};
-use punctual_wire::Problem;
+use punctual_wire::{Problem, Warning};
 
 /// The methods of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,8 +52,10 @@ pub struct Call {
     pub(super) method: Method,
     path: String,
     query: Vec<(&'static str, String)>,
-    headers: Vec<(&'static str, String)>,
-    body: Option<Vec<u8>>,
+    pub(super) headers: Vec<(&'static str, String)>,
+    pub(super) body: Option<Vec<u8>>,
+    /// A single submission that may travel in a batch with concurrent ones.
+    pub(super) is_batchable: bool,
     /// How long the server was asked to wait before it answers.
     pub wait: Duration,
     /// Longest time for one try beside the wait, when shorter than the client's own.
@@ -70,6 +76,7 @@ impl Call {
             query: Vec::new(),
             headers,
             body: None,
+            is_batchable: false,
             wait: Duration::ZERO,
             limit: None,
         }
@@ -158,8 +165,10 @@ impl Call {
                 };
             }
         };
-        if response.status < 400 {
-            return Verdict::Done(response);
+        match response.status {
+            200..300 => return Verdict::Done(response),
+            ..200 | 300..400 => return Verdict::Refused(redirected(server, &response)),
+            _ => {}
         }
         let problem = problem_of(server, &response);
         let busy = matches!(response.status, 429 | 502 | 503 | 504);
@@ -201,6 +210,21 @@ pub(super) enum Verdict {
         /// Try another server next.
         elsewhere: bool,
     },
+}
+
+/// Redirects are not followed, because they would carry the token elsewhere. The request has not been carried out.
+fn redirected(server: &str, response: &Response) -> Error {
+    let to = response.header("location").unwrap_or("another address");
+    let to: String = to.chars().take_while(|c| *c != '?').take(200).collect();
+    Error::Problem(Box::new(Problem {
+        status: response.status,
+        code: "redirected".into(),
+        title: format!("{server} responded with {}", response.status),
+        detail: format!(
+            "{server} redirects to {to}, and redirects are not followed; use the server's final URL"
+        ),
+        ..Problem::default()
+    }))
 }
 
 fn problem_of(server: &str, response: &Response) -> Problem {
@@ -248,8 +272,36 @@ pub struct Answer<T> {
     pub replayed: bool,
 }
 
+impl<T> Answer<T> {
+    /// Warnings that came with a saved execution or circuit breaker, such as an HTTP job that cannot be delivered. Those of a
+    /// schedule are in its status.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<Warning> {
+        #[derive(serde::Deserialize)]
+        struct Warned {
+            warnings: Vec<Warning>,
+        }
+        serde_json::from_str::<Warned>(&self.text).map_or_else(|_| Vec::new(), |body| body.warnings)
+    }
+
+    /// Most fields have defaults, so any JSON object parses. This rejects one that lacks what Punctual always sends.
+    pub(super) fn require(self, is_there: bool, what: &str) -> Result<Self, Error> {
+        match is_there {
+            true => Ok(self),
+            false => Err(Error::Unreadable {
+                status: self.status,
+                detail: format!("it does not contain {what}; is this a Punctual server?"),
+            }),
+        }
+    }
+}
+
 impl<T: DeserializeOwned> Answer<T> {
-    pub(super) fn read(response: &Response) -> Result<Self, Error> {
+    /// Adds the enum values that this version does not know to `unknown`.
+    pub(super) fn read(
+        response: &Response,
+        unknown: &Mutex<BTreeSet<UnknownValue>>,
+    ) -> Result<Self, Error> {
         let unreadable = |what: String| Error::Unreadable {
             status: response.status,
             detail: what,
@@ -262,7 +314,27 @@ impl<T: DeserializeOwned> Answer<T> {
         } else {
             &text
         };
-        let value = serde_json::from_str(source).map_err(|e| unreadable(e.to_string()))?;
+        let value = serde_json::from_str(source).or_else(|strict| {
+            let (value, left_out) =
+                lenient::read(source).map_err(|_| unreadable(strict.to_string()))?;
+            let mut unknown = unknown.lock();
+            for one in left_out {
+                if unknown.len() < lenient::REPORTED_MAX && !unknown.contains(&one) {
+                    tracing::warn!(
+                        one.field,
+                        one.value,
+                        "the server sent a value that this version does not know"
+                    );
+                    unknown.insert(one);
+                }
+            }
+            Ok(value)
+        })?;
+        if is_foreign::<T>(source) {
+            return Err(unreadable(
+                "it has none of the expected fields; is this a Punctual server?".into(),
+            ));
+        }
         Ok(Self {
             value,
             status: response.status,

@@ -44,6 +44,8 @@ impl Client {
     /// Submits work; `body` is a [`punctual_wire::SubmitExecution`] or JSON of that form. With `dry_run` nothing
     /// changes, and the answer is what the write would answer.
     ///
+    /// Concurrent submissions of a client and its clones share batch requests; a lone one is sent at once.
+    ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 409 `id_conflict` or
     /// `unique_key_held`, with its holder in `blocker`; 429 `quota_exceeded`.
@@ -53,8 +55,17 @@ impl Client {
         dry_run: bool,
     ) -> Result<Answer<Execution>, Error> {
         let call = Self::with_body(Method::Post, self.tenant_path("executions"), body)?;
-        self.call(call.query("dry_run", dry_run.then_some(true)))
-            .await
+        match dry_run {
+            true => self.call(call.query("dry_run", Some(true))).await,
+            false => self.submit(call).await,
+        }
+    }
+
+    async fn submit(&self, mut call: Call) -> Result<Answer<Execution>, Error> {
+        call.is_batchable = true;
+        let made: Answer<Execution> = self.call(call).await?;
+        let has_id = !made.value.execution_id.is_empty();
+        made.require(has_id, "an execution id")
     }
 
     /// Submits one execution and answers only its id, which costs the server less.
@@ -66,8 +77,8 @@ impl Client {
         body: &B,
     ) -> Result<String, Error> {
         let call = Self::with_body(Method::Post, self.tenant_path("executions"), body)?;
-        let made: Answer<Execution> = self
-            .call(call.header("prefer", Some("return=minimal")))
+        let made = self
+            .submit(call.header("prefer", Some("return=minimal")))
             .await?;
         Ok(made.value.execution_id)
     }
@@ -80,13 +91,11 @@ impl Client {
         &self,
         items: &[B],
     ) -> Result<Answer<SubmitBatchResult>, Error> {
-        let body = Items { items };
-        self.call(Self::with_body(
-            Method::Post,
-            self.tenant_path("executions:batch"),
-            &body,
-        )?)
-        .await
+        let path = self.tenant_path("executions:batch");
+        let call = Self::with_body(Method::Post, path, &Items { items })?;
+        let results: Answer<SubmitBatchResult> = self.call(call).await?;
+        let is_whole = results.value.items.len() == items.len();
+        results.require(is_whole, "a result for each item")
     }
 
     /// Reads an execution with its attempts. With a `wait`, answers when the execution is final, or after that time

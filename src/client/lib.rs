@@ -39,22 +39,28 @@
     )
 )]
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+mod batching;
 mod brakes;
 mod calendars;
 mod call;
 mod cluster;
 mod drift;
+mod environment;
 mod error;
 mod executions;
 mod feed;
+mod foreign;
 mod leases;
+mod lenient;
 mod lists;
 mod operations;
 mod pauses;
@@ -64,6 +70,7 @@ mod retry;
 mod schedules;
 mod servers;
 mod steps;
+pub mod task;
 mod tenants;
 mod tls;
 mod token;
@@ -77,6 +84,7 @@ pub use drift::DriftFilter;
 pub use error::Error;
 pub use executions::ExecutionFilter;
 pub use feed::EventFilter;
+pub use lenient::UnknownValue;
 pub use lists::{AuditFilter, ListFilter};
 pub use operations::Steer;
 pub use pauses::ThrottleOf;
@@ -130,6 +138,9 @@ pub struct Client {
     options: Options,
     /// See [`Client::forcing`].
     forces: bool,
+    /// `None`: see [`Client::without_batching`].
+    batcher: Option<Arc<batching::Batcher>>,
+    unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
 }
 
 impl Client {
@@ -155,7 +166,26 @@ impl Client {
             servers: Arc::new(servers),
             options,
             forces: false,
+            batcher: Some(Arc::default()),
+            unknown: Arc::default(),
         }
+    }
+
+    /// A clone that sends every submission in a request of its own.
+    #[must_use]
+    pub fn without_batching(&self) -> Self {
+        Self {
+            batcher: None,
+            ..self.clone()
+        }
+    }
+
+    /// Enum values that this client and its clones have received from a newer server and do not know; at most 32. Typed
+    /// responses have `None` or the field's default in their place, and [`Answer::text`] has the real value. Do not write such
+    /// an object back.
+    #[must_use]
+    pub fn unknown_values(&self) -> Vec<UnknownValue> {
+        self.unknown.lock().iter().cloned().collect()
     }
 
     /// The tenant of calls that belong to one.
@@ -177,7 +207,7 @@ impl Client {
     /// answer was 429 or 503, [`Error::Unreadable`] when an answer is not of the expected form.
     pub async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<Answer<T>, Error> {
         let is_edit = matches!(call.method, Method::Put | Method::Patch | Method::Delete);
-        let call = call.query("force", (self.forces && is_edit).then_some(true));
+        let call = Arc::new(call.query("force", (self.forces && is_edit).then_some(true)));
         let started = Instant::now();
         let deadline = started + self.options.deadline + call.wait;
         let mut backoff = Backoff::default();
@@ -185,9 +215,12 @@ impl Client {
         let mut failed = 0;
         let mut before = None;
         loop {
-            let (at, answer) = self.one_try(&call, deadline).await;
+            let (at, answer) = match self.batcher.as_ref().filter(|_| call.is_batchable) {
+                Some(batcher) => self.batched_try(batcher, &call, deadline).await,
+                None => self.one_try(&call, deadline).await,
+            };
             let (error, retry_after, elsewhere) = match answer {
-                Verdict::Done(response) => return Answer::read(&response),
+                Verdict::Done(response) => return Answer::read(&response, &self.unknown),
                 Verdict::Refused(error) => return Err(error),
                 Verdict::Again {
                     error,
@@ -224,7 +257,7 @@ impl Client {
         let deadline = Instant::now() + self.options.try_timeout + call.wait;
         let (at, answer) = self.one_try(&call, deadline).await;
         match answer {
-            Verdict::Done(response) => Answer::read(&response),
+            Verdict::Done(response) => Answer::read(&response, &self.unknown),
             Verdict::Refused(error) => Err(error),
             Verdict::Again {
                 error, elsewhere, ..
@@ -238,6 +271,16 @@ impl Client {
     }
 
     async fn one_try(&self, call: &Call, deadline: Instant) -> (usize, Verdict) {
+        let (at, server, answer) = self.exchange(call, deadline).await;
+        (at, call.judge(server, answer))
+    }
+
+    /// Sends one request to the current server, and returns that server's position and URL with the response.
+    async fn exchange(
+        &self,
+        call: &Call,
+        deadline: Instant,
+    ) -> (usize, &str, Result<Response, TransportError>) {
         let (at, server) = self.servers.current();
         let left = deadline.saturating_duration_since(Instant::now());
         let limit = call.limit.unwrap_or(self.options.try_timeout);
@@ -247,7 +290,7 @@ impl Client {
             Ok(answer) => answer,
             Err(_) => Err(TransportError::TimedOut(timeout)),
         };
-        (at, call.judge(server, answer))
+        (at, server, answer)
     }
 
     /// A call with the token of this client.

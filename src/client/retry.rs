@@ -9,7 +9,7 @@ const FIRST: Duration = Duration::from_millis(100);
 /// Longest pause, also when a server asks for more: the caller's deadline is not the server's to spend.
 const LONGEST: Duration = Duration::from_secs(10);
 
-/// Growing pauses: what the server asks for, else 100 ms · 2ⁿ up to 10 s, of which a random half is jitter.
+/// Growing pauses: 100 ms · 2ⁿ up to 10 s, of which a random half is jitter; or what the server asks for, if that is longer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backoff {
     failures: u32,
@@ -23,10 +23,9 @@ impl Backoff {
             .min(LONGEST);
         self.failures = self.failures.saturating_add(1);
         let draw = unit_draw();
-        match asked {
-            Some(asked) => asked.mul_f64(0.1f64.mul_add(draw, 1.0)).min(LONGEST),
-            None => grown.mul_f64(0.5f64.mul_add(draw, 0.5)),
-        }
+        let asked = asked.unwrap_or_default().min(LONGEST);
+        let asked = asked.mul_f64(0.1f64.mul_add(draw, 1.0)).min(LONGEST);
+        asked.max(grown.mul_f64(0.5f64.mul_add(draw, 0.5)))
     }
 
     /// Begins again, after a success.
@@ -81,7 +80,8 @@ mod tests {
         let mut backoff = Backoff::default();
         let pause = backoff.next(Some(Duration::from_secs(2)));
         assert!((2.0..=2.2).contains(&pause.as_secs_f64()), "{pause:?}");
-        assert_eq!(backoff.next(Some(Duration::from_secs(3_600))), LONGEST);
+        assert_eq!(backoff.next(Some(Duration::MAX)), LONGEST);
+        assert!(backoff.next(Some(Duration::ZERO)) >= FIRST);
     }
 
     #[test]

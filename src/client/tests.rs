@@ -53,6 +53,10 @@ fn answer(status: u16, body: &str) -> Step {
     })
 }
 
+fn made() -> Step {
+    answer(201, r#"{"execution_id":"e"}"#)
+}
+
 fn problem(status: u16, code: &str, retry_after: Option<&str>) -> Step {
     let body = serde_json::json!({"status": status, "code": code, "detail": "because"});
     Ok(Response {
@@ -117,10 +121,7 @@ async fn a_repeated_post_carries_the_same_key_and_body() {
 
 #[tokio::test(start_paused = true)]
 async fn two_calls_have_two_keys_and_the_workers_calls_none() {
-    let (client, script) = client(
-        "a:1",
-        [answer(201, "{}"), answer(201, "{}"), answer(200, "{}")],
-    );
+    let (client, script) = client("a:1", [made(), made(), answer(200, "{}")]);
     let work = SubmitExecution::default();
     client.submit_execution(&work, false).await.unwrap();
     client.submit_execution(&work, false).await.unwrap();
@@ -239,7 +240,7 @@ async fn a_post_whose_first_sending_is_still_at_work_is_waited_for() {
         [
             broken(),
             problem(409, "idempotency_in_progress", None),
-            answer(201, "{}"),
+            made(),
         ],
     );
     client
@@ -302,7 +303,10 @@ async fn a_batch_sends_payloads_as_they_are() {
     const PAYLOAD: &str = r#"{"z":1.10,"a":12345678901234567890123}"#;
     let (client, script) = client(
         "a:1",
-        [answer(200, "{\"items\":[]}"), answer(200, "{\"items\":[]}")],
+        [
+            answer(200, "{\"items\":[]}"),
+            answer(200, r#"{"items":[{"result":{"status":201}}]}"#),
+        ],
     );
     let payload = punctual_wire::Json::from_text(PAYLOAD.into()).unwrap();
     let schedule = punctual_wire::Schedule {
@@ -336,6 +340,76 @@ async fn what_is_no_punctual_server_is_said_so() {
         matches!(error, Error::Unreadable { status: 200, .. }),
         "{error}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redirect_or_another_services_success_is_no_submission() {
+    for (status, body) in [
+        (308, ""),
+        (302, r#"{"execution_id":"e"}"#),
+        (200, ""),
+        (200, "{}"),
+        (200, "[]"),
+        (202, r#"{"ok":true}"#),
+    ] {
+        let (client, _) = client("a:1", [answer(status, body)]);
+        let error = client.submit_for_id(&SubmitExecution::default()).await;
+        assert_eq!(error.unwrap_err().status(), Some(status), "{body}");
+    }
+    for (status, body) in [(301, ""), (200, "[]"), (200, r#"{"ok":true}"#)] {
+        let (client, _) = client("a:1", [answer(status, body)]);
+        assert!(client.get_schedule("s").await.is_err(), "{body}");
+    }
+    let (client, _) = client("a:1", [answer(307, "")]);
+    assert!(client.delete_execution("e").await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_of_a_newer_server_does_not_fail_a_list() {
+    let page = r#"{"items":[{"execution_id":"a","cause":"webhook"},{"execution_id":"b"}]}"#;
+    let (client, _) = client("a:1", [answer(200, page)]);
+    let listed = client.list_executions(&ExecutionFilter::default()).await;
+    assert_eq!(listed.unwrap().value.items.len(), 2);
+    assert_eq!(client.unknown_values()[0].value, "webhook");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_typed_task_submits_its_defaults_and_waits_for_its_result() {
+    const DOUBLE: task::Task<u32, u32> = task::Task::new("double").queue("math").max_attempts(5);
+    let states = [
+        r#"{"state":"leased"}"#,
+        r#"{"state":"succeeded","result":42}"#,
+        r#"{"state":"dead_lettered"}"#,
+    ];
+    let (client, script) = client(
+        "a:1",
+        [made()]
+            .into_iter()
+            .chain(states.map(|body| answer(200, body))),
+    );
+    let minute = Duration::from_secs(60);
+    let job = DOUBLE.with(&21).delay(minute).unique_key("k");
+    let job = job.enqueue(&client).await.unwrap();
+    let sent = script.seen.lock()[0].1.body.clone().unwrap();
+    let sent: serde_json::Value = serde_json::from_slice(&sent).unwrap();
+    let fields = [
+        "/kind",
+        "/queue",
+        "/payload",
+        "/delay",
+        "/retry/max_attempts",
+        "/unique/key",
+    ];
+    let fields = fields.map(|pointer| sent.pointer(pointer));
+    assert_eq!(
+        serde_json::json!(fields),
+        serde_json::json!(["double", "math", 21, "1m", 5, "k"])
+    );
+    assert_eq!((job.id(), job.result(minute).await.unwrap()), ("e", 42));
+    assert!(matches!(
+        job.result(minute).await,
+        Err(task::ResultError::Failed(_))
+    ));
 }
 
 #[tokio::test]

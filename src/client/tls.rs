@@ -10,13 +10,17 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
-use rustls_platform_verifier::BuilderVerifierExt as _;
+use rustls_platform_verifier::{BuilderVerifierExt as _, Verifier};
 
 use super::error::Error;
 
 /// Authorities whose certificates a client accepts instead of those that its system trusts.
 #[derive(Clone, Debug)]
-pub struct Authorities(Arc<RootCertStore>);
+pub struct Authorities {
+    store: Arc<RootCertStore>,
+    certificates: Arc<[CertificateDer<'static>]>,
+    includes_system: bool,
+}
 
 impl Authorities {
     /// Reads certificates in PEM.
@@ -27,8 +31,10 @@ impl Authorities {
         let wrong = |why: String| Error::Settings(format!("holds no certificates in PEM: {why}"));
         let pem = punctual_wire::text::pem(pem).map_err(|error| wrong(error.to_string()))?;
         let mut store = RootCertStore::empty();
+        let mut certificates = Vec::new();
         for certificate in CertificateDer::pem_slice_iter(&pem) {
             let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
+            certificates.push(certificate.clone());
             store
                 .add(certificate)
                 .map_err(|error| wrong(error.to_string()))?;
@@ -37,8 +43,19 @@ impl Authorities {
             true => Err(wrong(
                 "no part begins with -----BEGIN CERTIFICATE-----".into(),
             )),
-            false => Ok(Self(Arc::new(store))),
+            false => Ok(Self {
+                store: Arc::new(store),
+                certificates: certificates.into(),
+                includes_system: false,
+            }),
         }
+    }
+
+    /// Trusts the system's authorities as well.
+    #[must_use]
+    pub fn and_system(mut self) -> Self {
+        self.includes_system = true;
+        self
     }
 }
 
@@ -57,7 +74,15 @@ pub(super) fn config(given: Option<&Authorities>, is_used: bool) -> Result<Clien
         .with_safe_default_protocol_versions()
         .map_err(settings)?;
     let builder = match given {
-        Some(Authorities(store)) => builder.with_root_certificates(Arc::clone(store)),
+        Some(own) if own.includes_system && is_used => {
+            let roots = own.certificates.iter().cloned();
+            let verifier = Verifier::new_with_extra_roots(roots, provider()).map_err(settings)?;
+            // This is how the platform's verifier is installed; it checks every certificate.
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+        }
+        Some(own) => builder.with_root_certificates(Arc::clone(&own.store)),
         None if is_used => builder.with_platform_verifier().map_err(settings)?,
         None => builder.with_root_certificates(RootCertStore::empty()),
     };

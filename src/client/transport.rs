@@ -2,7 +2,7 @@
 //!
 //! Callers: `client`; tests bring their own [`Transport`]. Invariant: an answer of any status is `Ok`.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -57,12 +57,30 @@ impl Response {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// `Retry-After`, when it is there in seconds.
+    /// `Retry-After`, given in seconds or as a date. A date counts from the response's `Date` if it has one, because the
+    /// sender's clock may differ from ours.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
-        let seconds: f64 = self.header("retry-after")?.trim().parse().ok()?;
-        Duration::try_from_secs_f64(seconds).ok()
+        let text = self.header("retry-after")?.trim();
+        if let Ok(seconds) = text.parse::<f64>() {
+            let capped = seconds.clamp(f64::MIN, f64::from(u32::MAX));
+            return Duration::try_from_secs_f64(capped).ok();
+        }
+        let date = |text: &str| httpdate::parse_http_date(text).ok();
+        let now = self
+            .header("date")
+            .and_then(date)
+            .unwrap_or_else(wall_clock);
+        Some(date(text)?.duration_since(now).unwrap_or_default())
     }
+}
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "dates in headers are compared with the clocks of other machines"
+)]
+pub(super) fn wall_clock() -> SystemTime {
+    SystemTime::now()
 }
 
 /// Why there is no answer. Whether the request arrived is not known.
@@ -151,6 +169,9 @@ impl HttpTransport {
             builder = builder
                 .header("content-type", "application/json")
                 .body(body);
+        } else if matches!(request.method, Method::Post | Method::Put | Method::Patch) {
+            // Some load balancers respond with 411 without it.
+            builder = builder.header("content-length", "0");
         }
         builder
     }

@@ -11,9 +11,12 @@ use utoipa::ToSchema;
 use crate::{Json, Span};
 
 /// Kind of executions that are HTTP calls.
-pub const KIND: &str = "http-call";
+pub const KIND: &str = punctual_base::http_job::KIND;
 /// The label that they require, so that no other worker gets them, and that workers for them show.
-pub const LABEL: (&str, &str) = ("runs", "http-calls");
+pub const LABEL: (&str, &str) = punctual_base::http_job::LABEL;
+/// In the lease of an HTTP job, this label holds the value for `Idempotency-Key` and `webhook-id`; without it, the value is
+/// the execution id. Users cannot set it, because their label names cannot contain `=`.
+pub const DELIVERY_ID_LABEL: &str = "punctual=delivery-id";
 
 /// Headers that only the caller's own process sets; a name that ends in `-` stands for all that begin so.
 const OWN_HEADERS: [&str; 8] = [
@@ -41,7 +44,8 @@ pub fn is_own_header(name: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HttpCall {
-    /// Where to: http or https, without a password. Always needed.
+    /// Required: an http or https URL without a password. `${NAME}` in the path or query is replaced by the secret of that
+    /// name, percent-encoded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
     /// Left out: POST with a body, GET without.
@@ -50,7 +54,8 @@ pub struct HttpCall {
     /// `${NAME}` in a value stands for the secret of that name, which only the process that calls knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<BTreeMap<String, String>>,
-    /// What is sent: a text as it is, anything else as JSON.
+    /// The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that name
+    /// if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<Json>,
     /// Longest time until the whole answer is there; left out: 30 s.
@@ -62,7 +67,8 @@ pub struct HttpCall {
     /// Statuses that are worth another attempt, beside 408, 425, 429 and 500 to 599.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_on: Option<Vec<u16>>,
-    /// Name of the secret that signs the call as Standard Webhooks says.
+    /// Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
+    /// Base64; any other is used as raw bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sign: Option<String>,
 }

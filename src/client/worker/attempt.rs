@@ -15,6 +15,7 @@ pub(super) struct Ended {
     pub(super) held: Arc<Held>,
     /// What to report; `None`: the lease is over, nothing can be reported.
     pub(super) outcome: Option<Outcome>,
+    pub(super) took: std::time::Duration,
 }
 
 /// Runs the handler, and ends it when its time is over.
@@ -23,6 +24,7 @@ pub(super) async fn attend<H: Handler>(
     handler: Arc<H>,
     ended: mpsc::UnboundedSender<Ended>,
 ) {
+    let began = tokio::time::Instant::now();
     let outcome = if held.confirmed().await {
         let work = Work {
             held: Arc::clone(&held),
@@ -36,8 +38,13 @@ pub(super) async fn attend<H: Handler>(
     } else {
         None
     };
+    let took = began.elapsed();
     // The loop is gone only when the worker is: then nobody is left to report.
-    let _worker_gone = ended.send(Ended { held, outcome });
+    let _worker_gone = ended.send(Ended {
+        held,
+        outcome,
+        took,
+    });
 }
 
 async fn finish(mut task: AbortOnDrop, held: &Held) -> Option<Outcome> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-use crate::{Client, Error};
+use crate::{Answer, Client, Error};
 use punctual_wire::{Claim, ClaimResult, RenewLeases, ReportLeases, ReportResults};
 
 /// The worker's calls. Each is tried once; the loop repeats it.
@@ -27,7 +27,12 @@ pub trait LeaseCalls: Send + Sync + 'static {
 
 impl LeaseCalls for Client {
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
-        Box::pin(async move { Ok(Self::claim(self, &claim).await?.value) })
+        Box::pin(async move {
+            let answer = Self::claim(self, &claim).await?;
+            let is_whole = answer.value.server_time.is_some()
+                && answer.value.reports.len() == claim.reports.len();
+            Ok(answer.require(is_whole, "the result of the claim")?.value)
+        })
     }
 
     fn renew(
@@ -35,11 +40,11 @@ impl LeaseCalls for Client {
         body: RenewLeases,
         limit: Duration,
     ) -> BoxFuture<'_, Result<ReportResults, Error>> {
-        Box::pin(async move { Ok(Self::renew(self, &body, limit).await?.value) })
+        Box::pin(async move { one_each(Self::renew(self, &body, limit).await?, body.leases.len()) })
     }
 
     fn report(&self, body: ReportLeases) -> BoxFuture<'_, Result<ReportResults, Error>> {
-        Box::pin(async move { Ok(Self::report(self, &body).await?.value) })
+        Box::pin(async move { one_each(Self::report(self, &body).await?, body.leases.len()) })
     }
 
     fn drain<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
@@ -49,4 +54,9 @@ impl LeaseCalls for Client {
     fn sign_off<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { self.remove_worker(worker_id).await.map(drop) })
     }
+}
+
+fn one_each(answer: Answer<ReportResults>, leases: usize) -> Result<ReportResults, Error> {
+    let is_whole = answer.value.results.len() == leases;
+    Ok(answer.require(is_whole, "a result for each lease")?.value)
 }

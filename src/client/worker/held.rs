@@ -134,6 +134,12 @@ impl Held {
         self.state.send_modify(|s| s.progress = Some(progress));
     }
 
+    /// Puts back progress that was not delivered, unless the handler has set a newer value.
+    pub(super) fn restore_progress(&self, progress: Json) {
+        self.state
+            .send_modify(|s| _ = s.progress.get_or_insert(progress));
+    }
+
     pub(super) fn set_phase(&self, phase: Phase) {
         self.state.send_modify(|s| s.phase = phase);
     }

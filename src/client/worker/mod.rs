@@ -14,6 +14,8 @@
 //!    no report of it is under way, its lease is renewed.
 //! 4. At most [`Settings::slots`] handlers run at a time.
 //! 5. A claim without an answer is repeated with the same request id, so a lease in a lost answer is not lost.
+//! 6. While jobs are short it claims a few more than it has free slots, and releases those that do not start soon.
+//! 7. Progress, a result or an error that the server rejects affects its own job only.
 //!
 //! ```text
 //! claim ──► handler runs ──► report ──► claim carries the reports of those that ended
@@ -74,6 +76,7 @@ mod attempt;
 mod calls;
 mod held;
 pub mod http;
+mod prefetch;
 pub mod process;
 mod renew;
 mod report;
@@ -190,9 +193,32 @@ impl Work {
         self.lease().payload.parse()
     }
 
-    /// Sends progress along with the next renewal; a worker that takes over finds it in its lease. At most 16 KiB.
+    /// Sends progress along with the next renewal; a worker that takes over finds it in its lease. A value over 16 KiB is
+    /// logged and dropped; [`Work::try_set_progress`] returns the error instead.
     pub fn set_progress(&self, progress: Json) {
-        self.held.set_progress(progress);
+        if let Err(error) = self.try_set_progress(&progress) {
+            tracing::warn!(execution = self.lease().execution_id, %error, "progress dropped");
+        }
+    }
+
+    /// Like [`Work::set_progress`], for any value that serialises.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] when the value cannot be written as JSON or is larger than 16 KiB.
+    pub fn try_set_progress<T: serde::Serialize + ?Sized>(
+        &self,
+        progress: &T,
+    ) -> Result<(), Error> {
+        let json = Json::from_value(progress)
+            .map_err(|e| Error::Settings(format!("the progress cannot be written as JSON: {e}")))?;
+        let (bytes, max) = (json.text().len(), limits::PROGRESS_BYTES.longest());
+        if bytes > max {
+            return Err(Error::Settings(format!(
+                "the progress has {bytes} bytes; the limit is {max}"
+            )));
+        }
+        self.held.set_progress(json);
+        Ok(())
     }
 
     /// Resolves when the handler should stop, and says why. After [`Stop::CancelRequested`] it may still finish;
@@ -251,12 +277,12 @@ impl Outcome {
     }
 
     /// The work is done; the result, at most [`RESULT_MAX`] bytes of JSON, is kept with the execution. A value that
-    /// cannot be JSON is a failure for good.
+    /// cannot be JSON is replaced by a note: a failure would lead to the finished work being done again.
     #[must_use]
     pub fn success_with<T: serde::Serialize + ?Sized>(result: &T) -> Self {
-        match Json::from_value(result) {
-            Ok(result) => Self::Success { result },
-            Err(error) => Self::fail_for_good("Result", error.to_string()),
+        let result = Json::from_value(result);
+        Self::Success {
+            result: result.unwrap_or_else(|error| report::left_out(&error.to_string())),
         }
     }
 
@@ -308,6 +334,7 @@ pub struct Worker<H> {
     settings: Settings,
     calls: Arc<dyn LeaseCalls>,
     handler: Arc<H>,
+    prefetches: bool,
 }
 
 impl<H: Handler> Worker<H> {
@@ -317,17 +344,26 @@ impl<H: Handler> Worker<H> {
             settings,
             calls: Arc::new(calls),
             handler: Arc::new(handler),
+            prefetches: true,
         }
+    }
+
+    /// Never claims more jobs than there are free slots. By default a worker whose jobs take less time than a claim holds a
+    /// few in reserve; if it crashes, those lose an attempt like the running ones.
+    #[must_use]
+    pub fn without_prefetch(mut self) -> Self {
+        self.prefetches = false;
+        self
     }
 
     /// Works until it is told to drain (by `shutdown`, or by an operator) and all that it holds is reported; then
     /// signs off. Needs a tokio runtime. Dropping the future drops the handlers; their leases then expire.
     ///
     /// # Errors
-    /// [`Error::Settings`] for settings out of range; [`Error::Problem`] when the server refuses the claims for good.
+    /// [`Error::Settings`] for settings out of range, or when the task that renews leases dies; [`Error::Problem`] when the server refuses the claims for good.
     pub async fn run(self, shutdown: Drain) -> Result<Summary, Error> {
         check(&self.settings)?;
-        run::run(self.settings, self.calls, self.handler, shutdown).await
+        run::run(self, shutdown).await
     }
 }
 
@@ -369,6 +405,19 @@ pub struct Drain(watch::Receiver<Level>);
 pub fn shutdown() -> (Shutdown, Drain) {
     let (tx, rx) = watch::channel(Level::Work);
     (Shutdown(Arc::new(tx)), Drain(rx))
+}
+
+impl Drain {
+    /// Whether the worker's [`Shutdown`] has asked it to end.
+    #[must_use]
+    pub fn is_requested(&self) -> bool {
+        *self.0.borrow() > Level::Work
+    }
+
+    /// Resolves when the worker's [`Shutdown`] asks it to end.
+    pub async fn requested(&self) {
+        run::next_level(&mut self.clone(), Level::Work).await;
+    }
 }
 
 impl Shutdown {

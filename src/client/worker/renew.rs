@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use super::calls::LeaseCalls;
 use super::held::{DueRenewals, Phase, Stop, Table};
-use crate::Backoff;
+use crate::{Backoff, Error};
 use punctual_wire::{RenewLeases, ReportStatus};
 
-/// Most renewals in one call.
-const BATCH_MAX: usize = 1_000;
+/// Most renewals in one call: with 16 KiB of progress each, they fit into a request body.
+const BATCH_MAX: usize = 400;
 /// Shortest time that a call gets.
 const CALL_MIN: Duration = Duration::from_millis(150);
 
@@ -63,14 +63,31 @@ async fn send(due: DueRenewals, calls: &dyn LeaseCalls, worker_id: &str, backoff
         Err(error) => {
             let pause = backoff.next(error.retry_after());
             tracing::warn!(%error, leases = due.leases.len(), "leases could not be renewed");
-            for (held, progress) in due.leases.iter().zip(progress) {
+            for (index, (held, progress)) in due.leases.iter().zip(progress).enumerate() {
                 held.renewal_failed(pause);
-                if !progress.is_null() {
-                    held.set_progress(progress);
+                if progress.is_null() {
+                    continue;
+                }
+                if may_be_about_progress(&error, index) {
+                    let execution = &held.reference().execution_id;
+                    tracing::warn!(execution, "progress dropped: the server rejected it");
+                } else {
+                    held.restore_progress(progress);
                 }
             }
         }
     }
+}
+
+/// Whether the progress of the item at `index` can be why the whole request was rejected. Sending it again would cost every
+/// job of this worker its lease.
+fn may_be_about_progress(error: &Error, index: usize) -> bool {
+    let Error::Problem(problem) = error else {
+        return false;
+    };
+    let own = format!("/leases/{index}/progress");
+    let is_named = problem.errors.iter().any(|wrong| wrong.pointer == own);
+    matches!(problem.status, 400 | 413 | 422) && (is_named || problem.errors.is_empty())
 }
 
 /// What the renewal task must not touch while a report is under way.

@@ -23,6 +23,22 @@ struct Waiting {
     item: ReportItem,
     bytes: usize,
     until: Instant,
+    is_stripped: bool,
+}
+
+impl Waiting {
+    /// Removes the JSON that the handler supplied, so that the outcome itself still arrives. `false`: there is none.
+    fn strip(&mut self) -> bool {
+        let item = &mut self.item;
+        match &mut item.error {
+            _ if self.is_stripped => return false,
+            Some(error) if !error.details.is_null() => error.details = Json::null(),
+            None if !item.result.is_null() => item.result = left_out("the server rejected it"),
+            _ => return false,
+        }
+        self.is_stripped = true;
+        true
+    }
 }
 
 /// Reports in the order in which handlers ended.
@@ -62,6 +78,7 @@ impl Reports {
             bytes: item.result.text().len() + item.error.as_ref().map_or(0, error_bytes) + 512,
             item,
             until: deadline + KEPT_AFTER,
+            is_stripped: false,
         });
     }
 
@@ -98,10 +115,15 @@ impl Reports {
         dropped
     }
 
-    /// The server refused the call as malformed. A single item is given back as hopeless; several are tried one by one.
-    pub(super) fn refused(&mut self, sent: Sent, now: Instant) -> Vec<LeaseRef> {
-        if sent.len() == 1 {
-            return sent.references().collect();
+    /// The server refused the call as malformed. Several items are tried one by one. A single one is tried without its result
+    /// or error details, and then given back as hopeless.
+    pub(super) fn refused(&mut self, mut sent: Sent, now: Instant) -> Vec<LeaseRef> {
+        if let [only] = sent.0.as_mut_slice() {
+            if !only.strip() {
+                return sent.references().collect();
+            }
+            self.one_by_one += 1;
+            return self.put_back(sent, now);
         }
         self.one_by_one = sent.len();
         self.put_back(sent, now)
@@ -161,6 +183,13 @@ fn bounded(result: Json) -> Json {
         return result;
     }
     let note = serde_json::json!({"result_left_out": true, "bytes": bytes, "max": RESULT_MAX});
+    Json::from_value(&note).unwrap_or_default()
+}
+
+/// Takes the place of a result that cannot be stored.
+pub(super) fn left_out(reason: &str) -> Json {
+    let reason = cut(reason.to_owned(), &limits::REASON_BYTES);
+    let note = serde_json::json!({"result_left_out": true, "reason": reason});
     Json::from_value(&note).unwrap_or_default()
 }
 

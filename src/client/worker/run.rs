@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::attempt::{Ended, attend};
 use super::calls::LeaseCalls;
 use super::held::{Held, Phase, Stop, Table};
+use super::prefetch::Prefetch;
 use super::renew::{renew_all, reporting};
 use super::report::{Reports, Sent};
-use super::{Drain, Handler, Level, Outcome, Settings, Summary, millis};
+use super::{Drain, Handler, Level, Outcome, Settings, Summary, Worker, millis};
 use crate::{Backoff, Error, random_id};
 use punctual_wire::{
     Claim, ClaimResult, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus,
@@ -25,6 +26,9 @@ use punctual_wire::{
 
 /// How long a poll may still answer after a drain began.
 const LAST_POLL: Duration = Duration::from_secs(2);
+/// Most leases in one claim.
+const CLAIM_MAX: u32 = 1_000;
+const STOPPING: &str = "the worker is stopping";
 /// How long a sign-off is tried.
 const SIGN_OFF: Duration = Duration::from_secs(5);
 
@@ -46,13 +50,18 @@ struct Loop<H> {
     calls: Arc<dyn LeaseCalls>,
     handler: Arc<H>,
     table: Arc<Table>,
-    attempts: JoinSet<()>,
+    /// Handlers and the renewal task. In a set, so that they end with the loop however that ends.
+    tasks: JoinSet<()>,
+    prefetches: bool,
+    prefetch: Prefetch,
     ended_tx: mpsc::UnboundedSender<Ended>,
     running: u32,
     reports: Reports,
     claim: Option<ClaimUnderWay>,
     report: Option<ReportUnderWay>,
     request_id: Option<String>,
+    /// How many leases the latest claim asked for.
+    asked: u32,
     claim_at: Instant,
     report_at: Instant,
     claim_backoff: Backoff,
@@ -67,16 +76,19 @@ struct Loop<H> {
 
 /// Works until drained.
 pub(super) async fn run<H: Handler>(
-    settings: Settings,
-    calls: Arc<dyn LeaseCalls>,
-    handler: Arc<H>,
+    worker: Worker<H>,
     mut shutdown: Drain,
 ) -> Result<Summary, Error> {
+    let Worker {
+        settings,
+        calls,
+        handler,
+        prefetches,
+    } = worker;
     let (ended_tx, mut ended) = mpsc::unbounded_channel();
     let table = Arc::new(Table::default());
-    // In a set, so that it ends with this function however that ends.
-    let mut renewals = JoinSet::new();
-    renewals.spawn(renew_all(
+    let mut tasks = JoinSet::new();
+    tasks.spawn(renew_all(
         Arc::clone(&table),
         Arc::clone(&calls),
         settings.worker_id.clone(),
@@ -87,13 +99,16 @@ pub(super) async fn run<H: Handler>(
         calls,
         handler,
         table,
-        attempts: JoinSet::new(),
+        tasks,
+        prefetches,
+        prefetch: Prefetch::default(),
         ended_tx,
         running: 0,
         reports: Reports::default(),
         claim: None,
         report: None,
         request_id: None,
+        asked: 0,
         claim_at: now,
         report_at: now,
         claim_backoff: Backoff::default(),
@@ -106,7 +121,8 @@ pub(super) async fn run<H: Handler>(
     };
     while !it.is_done() {
         it.start_calls();
-        it.step(&mut ended, &mut shutdown).await;
+        it.step(&mut ended, &mut shutdown).await?;
+        it.start_handlers();
     }
     it.sign_off().await;
     match it.refusal {
@@ -128,8 +144,12 @@ impl<H: Handler> Loop<H> {
             && self.reports.is_empty()
     }
 
-    /// Waits for the next thing that happens and takes it in.
-    async fn step(&mut self, ended: &mut mpsc::UnboundedReceiver<Ended>, shutdown: &mut Drain) {
+    /// Waits for the next thing that happens and takes it in. An error ends the worker at once, and with it the handlers.
+    async fn step(
+        &mut self,
+        ended: &mut mpsc::UnboundedReceiver<Ended>,
+        shutdown: &mut Drain,
+    ) -> Result<(), Error> {
         let timer = self.next_timer();
         tokio::select! {
             biased;
@@ -143,14 +163,44 @@ impl<H: Handler> Loop<H> {
             }
             answer = of_claim(&mut self.claim) => self.on_claim(answer),
             answer = of_report(&mut self.report) => self.on_report(answer),
-            Some(_) = self.attempts.join_next() => {}
+            Some(joined) = self.tasks.join_next() => joined.map_err(|error| died(&error))?,
             () = sleep_until(timer) => self.on_timer(),
         }
+        Ok(())
+    }
+
+    /// Starts claimed jobs in the free slots, and releases those that have waited too long.
+    fn start_handlers(&mut self) {
+        while self.running < self.settings.slots
+            && let Some(held) = self.prefetch.pop()
+        {
+            self.running += 1;
+            let (handler, ended) = (Arc::clone(&self.handler), self.ended_tx.clone());
+            self.tasks.spawn(attend(held, handler, ended));
+        }
+        let overdue_at = self.prefetch.overdue_at();
+        if overdue_at.is_some_and(|at| at <= Instant::now()) {
+            for held in self.prefetch.give_up() {
+                self.give_back(&held, "prefetched, but no slot became free");
+            }
+        }
+    }
+
+    /// How many leases a claim would ask for now.
+    fn wanted(&self) -> u32 {
+        let slots = self.settings.slots;
+        let reserve = if self.prefetches {
+            self.prefetch.target(slots)
+        } else {
+            0
+        };
+        let held = self.running + self.prefetch.len();
+        (slots + reserve).saturating_sub(held).min(CLAIM_MAX)
     }
 
     fn start_calls(&mut self) {
         let now = Instant::now();
-        let free = self.settings.slots.saturating_sub(self.running);
+        let free = self.wanted();
         if self.claim.is_none() && !self.draining() && free > 0 && now >= self.claim_at {
             self.start_claim(free, now);
         }
@@ -174,6 +224,7 @@ impl<H: Handler> Loop<H> {
             false => Sent::default(),
         };
         reporting(&self.table, reports.references(), true);
+        self.asked = free;
         let id = self.request_id.get_or_insert_with(random_id).clone();
         // A lease counts from when its claim was sent: a poll as long as the lease would return leases that are over.
         // The same holds for the leases whose reports it carries.
@@ -210,6 +261,9 @@ impl<H: Handler> Loop<H> {
         self.request_id = None;
         self.settle(&reports, &answer.reports);
         self.claim_at = now + Duration::from_millis(answer.poll_after_ms);
+        if u32::try_from(answer.leases.len()) == Ok(self.asked) {
+            self.prefetch.claim_filled(now - sent);
+        }
         for lease in answer.leases {
             let grace = self.settings.stop_grace;
             let held = Arc::new(Held::new(lease, sent, answer.server_time, grace));
@@ -218,24 +272,23 @@ impl<H: Handler> Loop<H> {
             }
             self.summary.claimed += 1;
             if self.draining() {
-                self.give_back(&held);
-                continue;
+                self.give_back(&held, STOPPING);
+            } else {
+                self.prefetch.push(held);
             }
-            self.running += 1;
-            let (handler, ended) = (Arc::clone(&self.handler), self.ended_tx.clone());
-            self.attempts.spawn(attend(held, handler, ended));
         }
+        self.start_handlers();
         if answer.drain {
             self.begin_drain();
         }
     }
 
-    /// A lease that arrived in the last poll, after the drain began: nothing new is started, somebody else may have it.
-    fn give_back(&mut self, held: &Arc<Held>) {
+    /// Releases a lease whose handler has not started; no attempt is spent.
+    fn give_back(&mut self, held: &Arc<Held>, reason: &str) {
         held.set_phase(Phase::Ended);
         let outcome = Outcome::Release {
             delay: Duration::ZERO,
-            reason: "the worker is stopping".into(),
+            reason: reason.into(),
         };
         self.reports
             .push(held.reference(), outcome, held.deadline());
@@ -255,11 +308,8 @@ impl<H: Handler> Loop<H> {
             self.report_at = self.claim_at;
         }
         reporting(&self.table, reports.references(), false);
-        let dropped = if refused {
-            self.reports.refused(reports, now)
-        } else {
-            self.reports.put_back(reports, now)
-        };
+        // The claim itself may be what was rejected. The reports go by their own request during its backoff.
+        let dropped = self.reports.put_back(reports, now);
         self.give_up(&dropped);
     }
 
@@ -276,7 +326,7 @@ impl<H: Handler> Loop<H> {
             Err(error) => {
                 tracing::warn!(%error, reports = reports.len(), "report failed; trying again");
                 reporting(&self.table, reports.references(), false);
-                let dropped = if error.is_transient() {
+                let dropped = if error.is_transient() || is_from_elsewhere(&error) {
                     self.report_at = now + self.report_backoff.next(error.retry_after());
                     self.reports.put_back(reports, now)
                 } else {
@@ -319,6 +369,7 @@ impl<H: Handler> Loop<H> {
 
     fn on_ended(&mut self, ended: Ended) {
         self.running = self.running.saturating_sub(1);
+        self.prefetch.job_ended(&ended.held, ended.took);
         let held = ended.held;
         match ended.outcome {
             Some(outcome) => {
@@ -349,10 +400,13 @@ impl<H: Handler> Loop<H> {
         let now = Instant::now();
         self.stop_at = self.settings.drain_timeout.map(|t| now + t);
         self.last_poll_until = Some(now + LAST_POLL);
+        for held in self.prefetch.give_up() {
+            self.give_back(&held, STOPPING);
+        }
         if self.claim.is_some() {
             let calls = Arc::clone(&self.calls);
             let worker = self.settings.worker_id.clone();
-            self.attempts.spawn(async move {
+            self.tasks.spawn(async move {
                 if let Err(error) = calls.drain(&worker).await {
                     tracing::debug!(%error, "the server could not be told of the drain");
                 }
@@ -368,15 +422,17 @@ impl<H: Handler> Loop<H> {
     }
 
     fn next_timer(&self) -> Option<Instant> {
-        let claim =
-            (self.claim.is_none() && !self.draining() && self.running < self.settings.slots)
-                .then_some(self.claim_at);
+        let claim = (self.claim.is_none() && !self.draining() && self.wanted() > 0)
+            .then_some(self.claim_at);
         let report = (self.report.is_none() && !self.reports.is_empty()).then_some(self.report_at);
         let last_poll = self.claim.as_ref().and(self.last_poll_until);
         let stop = self
             .stop_at
             .filter(|at| *at > Instant::now() && self.running > 0);
-        [claim, report, last_poll, stop].into_iter().flatten().min()
+        [claim, report, last_poll, stop, self.prefetch.overdue_at()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn on_timer(&mut self) {
@@ -403,7 +459,23 @@ impl<H: Handler> Loop<H> {
     }
 }
 
-async fn next_level(shutdown: &mut Drain, seen: Level) -> Level {
+/// Without renewals the worker would lose every long job, so it must not go on.
+fn died(error: &JoinError) -> Error {
+    tracing::error!(%error, "a task of the worker died; the worker stops");
+    Error::Settings(format!(
+        "the worker stopped because its renewal or supervision task died: {error}"
+    ))
+}
+
+/// A response of a proxy or a login page says nothing about the report.
+fn is_from_elsewhere(error: &Error) -> bool {
+    match error {
+        Error::Problem(problem) => problem.status >= 500 || problem.status < 400,
+        other => matches!(other, Error::Unreadable { .. }),
+    }
+}
+
+pub(super) async fn next_level(shutdown: &mut Drain, seen: Level) -> Level {
     let level = shutdown
         .0
         .wait_for(|level| *level > seen)

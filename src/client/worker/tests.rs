@@ -15,8 +15,11 @@ use super::*;
 use punctual_wire::{Problem, ReportAction};
 
 mod fake;
+mod isolation;
 mod limits;
+mod prefetch;
 mod safety;
+mod tasks;
 
 use fake::{Fake, Seen};
 

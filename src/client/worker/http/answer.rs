@@ -7,7 +7,8 @@ use std::time::Duration;
 use reqwest::StatusCode;
 use serde_json::json;
 
-use super::secrets::Sent;
+use super::check::UNFILLED;
+use super::fill::Filler;
 use crate::transport::{Response, begun};
 use crate::worker::{Outcome, millis};
 use punctual_wire::{HttpCall, Json, WorkerError};
@@ -22,33 +23,54 @@ const READ: usize = 64 << 10;
 pub(super) struct Answer {
     status: StatusCode,
     kept: Response,
+    /// The body was read to its end.
+    is_complete: bool,
 }
 
 impl Answer {
-    pub(super) async fn read(mut answer: reqwest::Response) -> Result<Self, reqwest::Error> {
-        let mut found = Self {
-            status: answer.status(),
-            kept: begun(&answer),
-        };
-        while let Some(piece) = answer.chunk().await? {
-            found.kept.body.extend(piece);
-            if found.kept.body.len() > READ {
-                break;
+    /// Reads the body until it ends, breaks off or `give_up` resolves. The status counts in any case: the target has acted on
+    /// the request.
+    pub(super) async fn read(
+        mut answer: reqwest::Response,
+        give_up: impl Future<Output = ()>,
+    ) -> Self {
+        let mut kept = begun(&answer);
+        let status = answer.status();
+        let reading = async {
+            while kept.body.len() <= READ {
+                match answer.chunk().await {
+                    Ok(Some(piece)) => kept.body.extend(piece),
+                    Ok(None) => return true,
+                    Err(_) => break,
+                }
             }
+            false
+        };
+        let is_complete = tokio::select! {
+            biased;
+            is_complete = reading => is_complete,
+            () = give_up => false,
+        };
+        Self {
+            status,
+            kept,
+            is_complete,
         }
-        Ok(found)
     }
 
-    pub(super) fn outcome(&self, call: &HttpCall, sent: &Sent, took: Duration) -> Outcome {
+    pub(super) fn outcome(&self, call: &HttpCall, filler: &Filler<'_>, took: Duration) -> Outcome {
         let number = self.status.as_u16();
-        // Cut afterwards: half a secret would not be found.
-        let body = sent.hide(&String::from_utf8_lossy(&self.kept.body));
-        let details = json!({
+        let sent = &filler.redactor;
+        let body = sent.hide_start(&self.kept.body, KEPT, !self.is_complete);
+        let mut details = json!({
             "status": number,
             "took_ms": millis(took),
             "output": body.get(..body.floor_char_boundary(KEPT)),
-            "output_truncated": body.len() > KEPT,
+            "output_truncated": !self.is_complete || body.len().max(self.kept.body.len()) > KEPT,
         });
+        if let Some(details) = details.as_object_mut().filter(|_| filler.has_unfilled) {
+            details.insert("warning".into(), format!("http.{UNFILLED}").into());
+        }
         let is_expected = match &call.expect {
             Some(expected) if !expected.is_empty() => expected.contains(&number),
             _ => self.status.is_success(),
@@ -63,7 +85,7 @@ impl Answer {
                 format!(
                     "{}: it redirects to {}; call that instead",
                     self.status,
-                    sent.hide(to)
+                    sent.hide_start(to.as_bytes(), KEPT, false)
                 )
             }
             _ => self.status.to_string(),

@@ -30,6 +30,23 @@ impl Places {
     /// Says why a tenant's call may not go there. Addresses behind names are judged by [`Resolver`].
     pub(super) fn check(&self, tenant: &str, url: &Url) -> Result<(), String> {
         let host = url.host_str().unwrap_or_default();
+        self.check_host(tenant, host, host)
+    }
+
+    /// The same without naming the host, and for `localhost` too, which needs no lookup.
+    pub(super) fn check_in_advance(&self, tenant: &str, url: &Url) -> Result<(), String> {
+        const SHOWN: &str = "the host";
+        let host = url.host_str().unwrap_or_default();
+        self.check_host(tenant, host, SHOWN)?;
+        match host.trim_end_matches('.').rsplit('.').next() {
+            Some("localhost") => self
+                .judge(Ipv4Addr::LOCALHOST.into())
+                .map_err(|closed| closed.tell(SHOWN)),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_host(&self, tenant: &str, host: &str, shown: &str) -> Result<(), String> {
         if self.allowed.is_empty() && tenant != "default" {
             return Err(format!(
                 "tenant {tenant} may call nothing here: nobody said where its calls may go (--allow HOST; for calls of a \
@@ -38,13 +55,33 @@ impl Places {
         }
         if !self.allowed.is_empty() && !self.allowed.iter().any(|wanted| covers(wanted, host)) {
             return Err(format!(
-                "{host} is not among the hosts that may be called here (--allow; for calls of a node http_calls.allow)"
+                "{shown} is not among the hosts that may be called here (--allow; for calls of a node http_calls.allow)"
             ));
         }
-        let bare = host.trim_start_matches('[').trim_end_matches(']');
-        match bare.parse::<IpAddr>() {
-            Ok(address) => self.judge(address).map_err(|closed| closed.tell(host)),
+        match bare(host).parse::<IpAddr>() {
+            Ok(address) => self.judge(address).map_err(|closed| closed.tell(shown)),
             Err(_) => Ok(()),
+        }
+    }
+
+    /// Checks a host that a proxy will resolve again. `found` is the result of the local lookup.
+    pub(super) fn check_for_proxy(
+        &self,
+        host: &str,
+        found: std::io::Result<Vec<IpAddr>>,
+    ) -> Result<(), String> {
+        match found {
+            // The proxy may pick any of them.
+            Ok(found) => found
+                .into_iter()
+                .try_for_each(|ip| self.judge(ip))
+                .map_err(|closed| closed.tell(host)),
+            // Behind a proxy, outside names often do not resolve. Then an operator must have vouched for the host.
+            Err(_) if !self.is_public_only || !self.allowed.is_empty() => Ok(()),
+            Err(why) => Err(format!(
+                "{host} cannot be resolved here, so its address cannot be checked before the proxy connects to it \
+                 ({why}); list the host with --allow or in http_calls.allow"
+            )),
         }
     }
 
@@ -79,7 +116,12 @@ impl Closed {
     }
 }
 
-fn covers(wanted: &str, host: &str) -> bool {
+/// An IPv6 address without its brackets.
+pub(super) fn bare(host: &str) -> &str {
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+pub(super) fn covers(wanted: &str, host: &str) -> bool {
     let wanted = wanted.to_ascii_lowercase();
     match wanted.strip_prefix('*') {
         Some(end) => host.len() > end.len() && host.ends_with(end),
@@ -269,6 +311,29 @@ mod tests {
             let url = Url::parse(&format!("http://{host}/")).unwrap();
             assert_eq!(public.check("default", &url), Ok(()), "{host}");
         }
+    }
+
+    #[test]
+    fn behind_a_proxy_every_address_must_pass_and_unknown_names_must_be_listed() {
+        let mut places = Places {
+            is_public_only: true,
+            ..Places::default()
+        };
+        let found = |all: &[&str]| Ok(all.iter().map(|ip| ip.parse().unwrap()).collect());
+        let unknown = || Err(std::io::Error::other("no such host"));
+        assert!(
+            places
+                .check_for_proxy("a", found(&["93.184.216.34"]))
+                .is_ok()
+        );
+        assert!(
+            places
+                .check_for_proxy("a", found(&["93.184.216.34", "10.0.0.1"]))
+                .is_err()
+        );
+        assert!(places.check_for_proxy("a", unknown()).is_err());
+        places.allowed.push("a".into());
+        assert!(places.check_for_proxy("a", unknown()).is_ok());
     }
 
     #[tokio::test]

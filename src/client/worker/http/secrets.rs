@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
@@ -17,37 +17,19 @@ const VARIABLE: &str = "PUNCTUAL_SECRET_";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Secrets(pub(super) Option<PathBuf>);
 
-/// The secrets that one call carries. Servers repeat them ("no such key: …"), and answers are kept in the history.
-#[derive(Default)]
-pub(super) struct Sent(Vec<String>);
-
-impl Sent {
-    /// `text` without them, as they are or as JSON and URLs write them.
-    pub(super) fn hide(&self, text: &str) -> String {
-        let mut text = text.to_owned();
-        for secret in self.0.iter().filter(|secret| !secret.is_empty()) {
-            let in_json = secret.replace('\\', "\\\\").replace('"', "\\\"");
-            for form in [
-                secret,
-                &in_json,
-                &in_json.replace('/', "\\/"),
-                &crate::segment(secret),
-            ] {
-                text = text.replace(form, "[secret]");
-            }
-        }
-        text
-    }
+/// Whether a text can be the name of a secret.
+pub(super) fn is_name(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
+    !text.is_empty() && text.chars().all(is_allowed)
 }
 
 impl Secrets {
     /// What a secret of a tenant holds now, without the white space around it.
     pub(super) fn value(&self, tenant: &str, name: &str) -> Result<String, String> {
-        let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
-        if name.is_empty() || !name.chars().all(is_name) {
-            return Err(format!(
-                "{name:?} is no name of a secret: letters, digits, '_' and '-'"
-            ));
+        if !is_name(name) {
+            return Err(
+                "the name of a secret may contain only letters, digits, '_' and '-'".into(),
+            );
         }
         let is_default = tenant == "default";
         if let Some(value) = variable(name).filter(|_| is_default) {
@@ -65,23 +47,6 @@ impl Secrets {
         };
         let value = punctual_wire::text::read_secret(dir.join(&file));
         value.map_err(|why| format!("secret {file} cannot be read: {why}"))
-    }
-
-    /// Puts values in the place of `${NAME}`, and notes them in `sent`.
-    pub(super) fn fill(&self, tenant: &str, text: &str, sent: &mut Sent) -> Result<String, String> {
-        let (mut filled, mut rest) = (String::new(), text);
-        while let Some((before, after)) = rest.split_once("${") {
-            let Some((name, after)) = after.split_once('}') else {
-                break;
-            };
-            filled.push_str(before);
-            let value = self.value(tenant, name)?;
-            filled.push_str(&value);
-            sent.0.push(value);
-            rest = after;
-        }
-        filled.push_str(rest);
-        Ok(filled)
     }
 }
 
@@ -102,7 +67,8 @@ pub(super) fn sign(
     body: &[u8],
 ) -> Result<[(&'static str, String); 3], String> {
     let key = match secret.strip_prefix("whsec_") {
-        Some(encoded) => STANDARD.decode(encoded),
+        // The reference libraries accept a secret without padding.
+        Some(encoded) => STANDARD_NO_PAD.decode(encoded.trim_end_matches('=')),
         None => Ok(secret.as_bytes().to_vec()),
     };
     let key = key.map_err(|_| "the secret begins with whsec_ and is not Base64 after that")?;
@@ -121,6 +87,7 @@ pub(super) fn sign(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::worker::http::fill::Filler;
 
     /// Expected values come from `openssl dgst -sha256 -mac HMAC`.
     #[test]
@@ -156,9 +123,7 @@ mod tests {
             ("$5 {a} ${open", "$5 {a} ${open"),
         ] {
             assert_eq!(
-                secrets
-                    .fill("default", text, &mut Sent::default())
-                    .as_deref(),
+                Filler::new(&secrets, "default").header(text).as_deref(),
                 Ok(expected)
             );
         }
@@ -170,8 +135,8 @@ mod tests {
             "not that of default"
         );
         for name in ["absent", "", "../api_key", "a/b", "."] {
-            let refused = secrets
-                .fill("default", &format!("${{{name}}}"), &mut Sent::default())
+            let refused = Filler::new(&secrets, "default")
+                .header(&format!("${{{name}}}"))
                 .unwrap_err();
             assert!(!refused.contains("s3cret"), "{refused}");
         }

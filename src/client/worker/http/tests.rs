@@ -13,7 +13,9 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::worker::held::Held;
-use punctual_wire::{Json, WorkerError};
+use punctual_wire::{Json, Lease, WorkerError};
+
+mod conventions;
 
 fn handler() -> HttpHandler {
     let settings = Settings {
@@ -24,7 +26,11 @@ fn handler() -> HttpHandler {
 }
 
 fn work(tenant: &str, payload: &str) -> Work {
-    let lease = Lease {
+    leased(lease(tenant, payload))
+}
+
+fn lease(tenant: &str, payload: &str) -> Lease {
+    Lease {
         execution_id: "e1".into(),
         attempt: 2,
         fencing_token: 4711,
@@ -34,7 +40,10 @@ fn work(tenant: &str, payload: &str) -> Work {
         lease_ms: 30_000,
         expires_in_ms: 30_000,
         ..Lease::default()
-    };
+    }
+}
+
+fn leased(lease: Lease) -> Work {
     let held = Held::new(lease, Instant::now(), None, Duration::from_secs(5));
     Work {
         held: Arc::new(held),

@@ -17,6 +17,9 @@ use punctual_wire::{
     ReportLeases, ReportResult, ReportResults, ReportStatus,
 };
 
+/// JSON that the server rejects as progress or result.
+pub(super) const BAD: &str = "1e999";
+
 /// A call as it came.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Seen {
@@ -39,6 +42,8 @@ pub(super) struct State {
     /// On the way back, with what was granted.
     pub(super) answers_take: Duration,
     pub(super) renewals_fail: bool,
+    pub(super) renewals_panic: bool,
+    pub(super) max_attempts: u32,
     pub(super) cancel: bool,
     pub(super) lost: Option<String>,
     pub(super) drain: bool,
@@ -74,6 +79,8 @@ impl Fake {
             claims_take: Duration::ZERO,
             answers_take: Duration::ZERO,
             renewals_fail: false,
+            renewals_panic: false,
+            max_attempts: 15,
             cancel: false,
             lost: None,
             drain: false,
@@ -192,6 +199,9 @@ impl Fake {
     fn take_reports(&self, items: &[ReportItem]) -> Result<Vec<ReportResult>, Error> {
         let now = self.began.elapsed();
         let mut s = self.state.lock();
+        if items.iter().any(|i| i.result.text() == BAD) {
+            return Err(refusal(422));
+        }
         let bad = s.refuse_report_of.clone();
         if items.iter().any(|i| Some(&i.execution_id) == bad.as_ref()) {
             if items.len() == 1 {
@@ -247,6 +257,7 @@ impl Fake {
                 Lease {
                     execution_id: format!("e{id}"),
                     attempt: 1,
+                    max_attempts: s.max_attempts,
                     fencing_token: 100 + id,
                     lease_ms: s.lease_ms,
                     expires_in_ms: first_end(s.lease_ms, limit, now),
@@ -298,6 +309,18 @@ impl Fake {
     fn renewed(&self, body: &RenewLeases) -> Result<ReportResults, Error> {
         self.see(Seen::Renew(body.clone()));
         let mut s = self.state.lock();
+        assert!(!s.renewals_panic, "a planted fault");
+        if let Some(index) = body.leases.iter().position(|l| l.progress.text() == BAD) {
+            let mut problem = Problem {
+                status: 422,
+                ..Problem::default()
+            };
+            problem.errors.push(punctual_wire::FieldError {
+                pointer: format!("/leases/{index}/progress"),
+                ..Default::default()
+            });
+            return Err(Error::Problem(Box::new(problem)));
+        }
         if s.renewals_fail {
             return Err(unavailable(None));
         }

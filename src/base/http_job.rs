@@ -1,0 +1,21 @@
+//! How HTTP jobs are told from other executions.
+//!
+//! Callers: `wire`, `state` and `leader`. Invariant: the kind alone does not make an HTTP job, because applications may use
+//! the same kind for their own work.
+
+use std::collections::BTreeMap;
+
+use crate::time::Millis;
+
+/// The kind of HTTP jobs.
+pub const KIND: &str = "http-call";
+/// The label that HTTP jobs require and HTTP workers show.
+pub const LABEL: (&str, &str) = ("runs", "http-calls");
+/// The longest `Retry-After` that is honoured, unless the job's `max_backoff` is longer.
+pub const RETRY_AFTER_MAX: Millis = Millis::days(1);
+
+/// Whether an execution's requirements, or a worker's labels, contain [`LABEL`].
+#[must_use]
+pub fn has_label(labels: &BTreeMap<String, String>) -> bool {
+    labels.get(LABEL.0).is_some_and(|value| value == LABEL.1)
+}

@@ -1,0 +1,284 @@
+//! Combines concurrent single submissions into batch requests.
+//!
+//! Callers: [`Client::call`], once for each try of a submission; retries and deadlines stay with the caller. Invariants:
+//! 1. At most [`LANES`] requests are in flight. A submission that finds a free lane is sent at once, alone; the others wait
+//!    for the next free lane and share it.
+//! 2. An item keeps its idempotency key whether it travels alone or in a batch, so it is never stored twice.
+//! 3. Whenever a batch gives an item no clear result, the item is sent alone.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::call::Verdict;
+use super::{Call, Client, Response, TransportError};
+use punctual_wire::{Json, Problem};
+
+/// With two, one batch fills while the other is written.
+const LANES: usize = 2;
+const BATCH_ITEMS: usize = 500;
+/// Far below the limit of a request body.
+const BATCH_BYTES: usize = 1 << 20;
+/// How long submissions go alone after a server has shown that it is too old. It may be upgraded meanwhile.
+const OLD_SERVER_FOR: Duration = Duration::from_secs(300);
+
+/// The submissions of one client and its clones.
+#[derive(Default)]
+pub(super) struct Batcher(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    busy_lanes: usize,
+    waiting: VecDeque<Item>,
+    off_until: Option<Instant>,
+}
+
+struct Item {
+    /// The caller owns the request, so one that has given up holds no memory here.
+    call: std::sync::Weak<Call>,
+    /// Dropped without a value: send it alone.
+    result: oneshot::Sender<(usize, Verdict)>,
+}
+
+type Batch = Vec<(Arc<Call>, oneshot::Sender<(usize, Verdict)>)>;
+
+/// The right to have one request in flight. On drop it passes to the waiting items, also if its holder was cancelled.
+struct Lane {
+    client: Client,
+    batcher: Arc<Batcher>,
+    has_started: bool,
+}
+
+impl Drop for Lane {
+    fn drop(&mut self) {
+        let mut state = self.batcher.0.lock();
+        // A task that is dropped before it starts belongs to a runtime that is shutting down.
+        let runtime = tokio::runtime::Handle::try_current().ok();
+        match runtime.filter(|_| self.has_started && !state.waiting.is_empty()) {
+            Some(runtime) => {
+                drop(state);
+                let next = Self {
+                    client: self.client.clone(),
+                    batcher: Arc::clone(&self.batcher),
+                    has_started: false,
+                };
+                runtime.spawn(next.send_waiting());
+            }
+            None => {
+                state.busy_lanes -= 1;
+                state.waiting.clear();
+            }
+        }
+    }
+}
+
+impl Client {
+    /// One try of a submission, alone or in a batch.
+    pub(super) async fn batched_try(
+        &self,
+        batcher: &Arc<Batcher>,
+        call: &Arc<Call>,
+        deadline: Instant,
+    ) -> (usize, Verdict) {
+        let (mut _lane, mut queued) = (None, None);
+        {
+            let mut state = batcher.0.lock();
+            if state.busy_lanes < LANES {
+                state.busy_lanes += 1;
+                _lane = Some(Lane {
+                    client: self.clone(),
+                    batcher: Arc::clone(batcher),
+                    has_started: true,
+                });
+            } else if state.off_until.is_none_or(|until| until <= Instant::now()) {
+                let (result, receiver) = oneshot::channel();
+                if state.waiting.len() == state.waiting.capacity() {
+                    state.waiting.retain(|item| !item.result.is_closed());
+                }
+                state.waiting.push_back(Item {
+                    call: Arc::downgrade(call),
+                    result,
+                });
+                queued = Some(receiver);
+            }
+        }
+        if let Some(receiver) = queued {
+            match tokio::time::timeout_at(deadline, receiver).await {
+                Ok(Ok(result)) => return result,
+                Ok(Err(_send_it_alone)) => {}
+                Err(_) => {
+                    let (at, server) = self.servers.current();
+                    let late = TransportError::TimedOut(self.options.deadline);
+                    return (at, call.judge(server, Err(late)));
+                }
+            }
+        }
+        self.one_try(call, deadline).await
+    }
+}
+
+impl Lane {
+    async fn send_waiting(mut self) {
+        self.has_started = true;
+        let batch = self.take();
+        if batch.is_empty() {
+            return;
+        }
+        let client = &self.client;
+        let request = request(client, &batch);
+        let (at, server, sent) = client
+            .exchange(&request, Instant::now() + client.options.try_timeout)
+            .await;
+        match sent {
+            Ok(response) if response.status == 200 => distribute(batch, &response, (at, server)),
+            Ok(response) if !matches!(response.status, 429 | 502..=504) => {
+                if lacks_item_keys(&response) {
+                    self.batcher.0.lock().off_until = Some(Instant::now() + OLD_SERVER_FOR);
+                }
+            }
+            // The server is away or busy: each caller retries as it would alone.
+            failed => {
+                for (call, result) in batch {
+                    let verdict = call.judge(server, failed.clone());
+                    if matches!(
+                        verdict,
+                        Verdict::Again {
+                            elsewhere: true,
+                            ..
+                        }
+                    ) {
+                        // Before the next batch is sent.
+                        client.servers.leave(at);
+                    }
+                    let _caller_gone = result.send((at, verdict));
+                }
+            }
+        }
+    }
+
+    fn take(&self) -> Batch {
+        let mut state = self.batcher.0.lock();
+        if state.off_until.is_some_and(|until| until > Instant::now()) {
+            state.waiting.clear();
+        }
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < BATCH_ITEMS
+            && bytes < BATCH_BYTES
+            && let Some(item) = state.waiting.pop_front()
+        {
+            if let Some(call) = item.call.upgrade() {
+                bytes += call.body.as_ref().map_or(0, Vec::len);
+                batch.push((call, item.result));
+            }
+        }
+        batch
+    }
+}
+
+fn header<'a>(call: &'a Call, name: &str) -> Option<&'a str> {
+    let found = call.headers.iter().find(|(n, _)| *n == name);
+    found.map(|(_, value)| value.as_str())
+}
+
+fn request(client: &Client, batch: &Batch) -> Call {
+    let calls = || batch.iter().map(|(call, _)| call.as_ref());
+    let items: Vec<&[u8]> = calls()
+        .map(|call| call.body.as_deref().unwrap_or(b"null"))
+        .collect();
+    let keys: serde_json::Value = calls()
+        .map(|call| header(call, "idempotency-key"))
+        .collect();
+    let is_full = calls().any(|call| header(call, "prefer").is_none());
+    let mut request = Call::repeatable_post(client.tenant_path("executions:batch"))
+        .header("prefer", is_full.then_some("return=representation"));
+    let (items, keys) = (items.join(&b','), keys.to_string());
+    request.body = Some(
+        [
+            br#"{"items":["#.as_slice(),
+            &items,
+            br#"],"idempotency_keys":"#,
+            keys.as_bytes(),
+            b"}",
+        ]
+        .concat(),
+    );
+    request
+}
+
+fn lacks_item_keys(response: &Response) -> bool {
+    let problem = serde_json::from_slice::<Problem>(&response.body).unwrap_or_default();
+    problem
+        .errors
+        .iter()
+        .any(|wrong| wrong.pointer == "/idempotency_keys")
+}
+
+#[derive(Deserialize)]
+struct Results {
+    items: Vec<ItemResult>,
+}
+
+/// The execution stays raw, so that its caller gets the text that it would have got alone.
+#[derive(Deserialize)]
+struct ItemResult {
+    execution_id: Option<String>,
+    outcome: Option<String>,
+    result: punctual_wire::ItemStatus,
+    execution: Option<Json>,
+    etag: Option<String>,
+    replayed: Option<bool>,
+}
+
+fn distribute(batch: Batch, response: &Response, (at, server): (usize, &str)) {
+    let results = serde_json::from_slice::<Results>(&response.body).ok();
+    let Some(results) = results.filter(|results| results.items.len() == batch.len()) else {
+        return;
+    };
+    for ((call, result), item) in batch.into_iter().zip(results.items) {
+        if let Some(alone) = as_if_alone(&call, item, response) {
+            let _caller_gone = result.send((at, call.judge(server, Ok(alone))));
+        }
+    }
+}
+
+/// The response that the item would have had alone; `None` if the batch cannot tell.
+fn as_if_alone(call: &Call, item: ItemResult, batch: &Response) -> Option<Response> {
+    let body = match (item.result.problem, item.execution) {
+        // Its pointers are those of the batch.
+        (Some(problem), _) if !problem.errors.is_empty() => return None,
+        (Some(problem), _) => serde_json::to_string(&problem).ok()?,
+        (None, Some(execution)) => execution.text().to_owned(),
+        (None, None) => {
+            header(call, "prefer")?;
+            serde_json::json!({"execution_id": item.execution_id?}).to_string()
+        }
+    };
+    let headers = [
+        ("etag", item.etag),
+        ("x-outcome", item.outcome),
+        (
+            "x-log-index",
+            batch.header("x-log-index").map(str::to_owned),
+        ),
+        (
+            "idempotency-replayed",
+            item.replayed.map(|is| is.to_string()),
+        ),
+    ];
+    let headers = headers
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    Some(Response {
+        status: item.result.status,
+        headers: headers.collect(),
+        body: body.into_bytes(),
+    })
+}
+
+#[cfg(test)]
+mod tests;

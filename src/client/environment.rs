@@ -1,0 +1,104 @@
+//! A client that is configured by the same environment variables as the CLI.
+
+use std::io;
+
+use super::{ApiToken, Authorities, Client, Error, Options};
+use punctual_wire::text;
+
+const DEFAULT_SERVER: &str = "http://127.0.0.1:7070";
+
+impl Client {
+    /// A client for the servers in `PUNCTUAL_SERVER` (default: `http://127.0.0.1:7070`), with [`Options::from_env`].
+    ///
+    /// # Errors
+    /// [`Error::Settings`] when a variable or the file that it names cannot be used.
+    pub fn from_env() -> Result<Self, Error> {
+        let servers = variable("PUNCTUAL_SERVER");
+        Self::connect(
+            servers.as_deref().unwrap_or(DEFAULT_SERVER),
+            Options::from_env()?,
+        )
+    }
+}
+
+impl Options {
+    /// Reads `PUNCTUAL_TENANT`, `PUNCTUAL_CA_FILE`, and `PUNCTUAL_TOKEN_FILE` or else `PUNCTUAL_TOKEN`. An empty variable
+    /// counts as unset.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] when a variable or the file that it names cannot be used.
+    pub fn from_env() -> Result<Self, Error> {
+        Self::from_variables(variable)
+    }
+
+    fn from_variables(get: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
+        let mut options = Self::default();
+        if let Some(tenant) = get("PUNCTUAL_TENANT") {
+            options.tenant = tenant;
+        }
+        if let Some(path) = get("PUNCTUAL_CA_FILE") {
+            let read = text::read_pem(&path).map(|pem| Authorities::read(&pem));
+            options.authorities = Some(from(&format!("PUNCTUAL_CA_FILE: {path}"), read)?);
+        }
+        if let Some(path) = get("PUNCTUAL_TOKEN_FILE") {
+            let read = text::read_secret(&path).map(|token| ApiToken::read(&token));
+            options.token = Some(from(&format!("PUNCTUAL_TOKEN_FILE: {path}"), read)?);
+        } else if let Some(token) = get("PUNCTUAL_TOKEN") {
+            options.token = Some(from("PUNCTUAL_TOKEN", Ok(ApiToken::read(&token)))?);
+        }
+        Ok(options)
+    }
+}
+
+/// Names the source of a value in its error.
+fn from<T>(source: &str, read: io::Result<Result<T, Error>>) -> Result<T, Error> {
+    let parsed = read.map_err(|why| Error::Settings(format!("{source} cannot be read: {why}")))?;
+    parsed.map_err(|why| Error::Settings(format!("{source} {why}")))
+}
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the caller asks for the environment"
+)]
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(set: &[(&str, &str)]) -> Result<Options, Error> {
+        Options::from_variables(|name| {
+            set.iter()
+                .find(|(n, _)| *n == name)
+                .map(|(_, v)| (*v).to_owned())
+        })
+    }
+
+    #[test]
+    fn the_token_file_wins_and_errors_name_the_variable() {
+        let path = std::env::temp_dir().join(format!("punctual-{}", crate::random_id()));
+        std::fs::write(&path, "\u{feff}from-file\r\n").unwrap();
+        let file = ("PUNCTUAL_TOKEN_FILE", path.to_str().unwrap());
+        let inline = ("PUNCTUAL_TOKEN", "inline");
+        let read = options(&[file, inline, ("PUNCTUAL_TENANT", "acme")]).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(
+            (read.tenant.as_str(), read.token.unwrap().as_str()),
+            ("acme", "from-file")
+        );
+        assert_eq!(
+            options(&[inline]).unwrap().token.unwrap().as_str(),
+            "inline"
+        );
+        for missing in [file, ("PUNCTUAL_CA_FILE", file.1)] {
+            assert!(
+                options(&[missing])
+                    .unwrap_err()
+                    .to_string()
+                    .starts_with(missing.0)
+            );
+        }
+    }
+}

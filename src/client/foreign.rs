@@ -1,0 +1,70 @@
+//! Recognises JSON that another service sent with a 2xx status, such as a gateway's `{"ok": true}`.
+//!
+//! Callers: `call`. The fields of most response types have defaults, so such a body would parse and pass for a success.
+
+use std::fmt;
+
+use serde::de::{self, DeserializeOwned, Deserializer, IgnoredAny, MapAccess, Visitor};
+
+/// Whether `T` is a struct and `text` is not an object, or has members of which none is a field of `T`.
+pub(super) fn is_foreign<T: DeserializeOwned>(text: &str) -> bool {
+    let mut fields = None;
+    let _always_fails = T::deserialize(FieldsOf(&mut fields));
+    let Some(fields) = fields else {
+        return false;
+    };
+    let mut is_own = false;
+    // It stops at the first known field, which the parser reports as an error.
+    let _stopped =
+        serde_json::Deserializer::from_str(text).deserialize_map(FindField(fields, &mut is_own));
+    !is_own
+}
+
+/// Learns the field names of the type that is deserialized from it.
+struct FieldsOf<'a>(&'a mut Option<&'static [&'static str]>);
+
+impl<'de> Deserializer<'de> for FieldsOf<'_> {
+    type Error = de::value::Error;
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq
+        tuple tuple_struct map enum identifier ignored_any
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+        Err(de::Error::custom(""))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        _: V,
+    ) -> Result<V::Value, Self::Error> {
+        *self.0 = Some(fields).filter(|fields| !fields.is_empty());
+        Err(de::Error::custom(""))
+    }
+}
+
+struct FindField<'a>(&'static [&'static str], &'a mut bool);
+
+impl<'de> Visitor<'de> for FindField<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        // An object whose fields are all left out is empty.
+        *self.1 = true;
+        while let Some(name) = map.next_key::<String>()? {
+            *self.1 = self.0.contains(&name.as_str());
+            if *self.1 {
+                break;
+            }
+            map.next_value::<IgnoredAny>()?;
+        }
+        Ok(())
+    }
+}

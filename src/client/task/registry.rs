@@ -1,0 +1,123 @@
+//! The worker's side of typed tasks: one handler that runs the function registered for each kind.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Task;
+use crate::worker::{Handler, Outcome, Settings, Work};
+
+type Function = Box<dyn Fn(Work) -> BoxFuture<'static, Outcome> + Send + Sync>;
+
+/// The tasks that a worker runs. Pass it to [`crate::worker::Worker::new`] as the handler.
+#[derive(Default)]
+pub struct Tasks {
+    functions: BTreeMap<&'static str, Function>,
+    queues: Vec<&'static str>,
+}
+
+impl Tasks {
+    /// No tasks yet.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Runs `function` for the jobs of `task`, replacing an earlier function for the same kind. A job whose payload is not
+    /// an `A` becomes a dead letter at once.
+    #[must_use]
+    pub fn register<A, R, F, Fut>(mut self, task: &Task<A, R>, function: F) -> Self
+    where
+        A: DeserializeOwned + 'static,
+        R: Serialize + 'static,
+        F: Fn(A, Work) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<R, TaskError>> + Send + 'static,
+    {
+        let run = move |work: Work| match work.payload() {
+            Ok(arguments) => {
+                let running = function(arguments, work);
+                async move {
+                    running
+                        .await
+                        .map_or_else(|error| error.0, |result| Outcome::success_with(&result))
+                }
+                .boxed()
+            }
+            Err(error) => {
+                std::future::ready(Outcome::fail_for_good("Payload", error.to_string())).boxed()
+            }
+        };
+        self.functions.insert(task.kind, Box::new(run));
+        if !self.queues.contains(&task.queue) {
+            self.queues.push(task.queue);
+        }
+        self
+    }
+
+    /// Settings for a worker that claims exactly these tasks, and runs `slots` jobs at a time. It prefers the queues in the
+    /// order of registration.
+    #[must_use]
+    pub fn settings(&self, slots: u32) -> Settings {
+        Settings {
+            slots,
+            kinds: Some(
+                self.functions
+                    .keys()
+                    .map(|kind| (*kind).to_owned())
+                    .collect(),
+            ),
+            ..Settings::for_queues(self.queues.iter().copied())
+        }
+    }
+}
+
+impl Handler for Tasks {
+    async fn run(&self, work: Work) -> Outcome {
+        let kind = work.lease().kind.as_str();
+        match self.functions.get(kind) {
+            Some(function) => function(work).await,
+            // Another worker may have it, for example during a deploy.
+            None => Outcome::fail("UnknownTask", format!("this worker has no task {kind}")),
+        }
+    }
+}
+
+/// Why a task did not succeed. `?` converts any error into one that is retried.
+#[derive(Debug)]
+pub struct TaskError(Outcome);
+
+impl TaskError {
+    /// A failure that is retried as the retry policy says. `kind` is compared with `retry.non_retryable`.
+    pub fn retryable(kind: impl Into<String>, message: impl Into<String>) -> Self {
+        Self(Outcome::fail(kind, message))
+    }
+
+    /// A failure that makes the job a dead letter at once.
+    pub fn permanent(kind: impl Into<String>, message: impl Into<String>) -> Self {
+        Self(Outcome::fail_for_good(kind, message))
+    }
+
+    /// Runs the job again after `delay` without spending an attempt.
+    pub fn snooze(delay: Duration, reason: impl Into<String>) -> Self {
+        Self(Outcome::Release {
+            delay,
+            reason: reason.into(),
+        })
+    }
+}
+
+/// Takes `std::error::Error` types, boxed errors, `anyhow::Error` and strings. The message includes the chain of causes.
+impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for TaskError {
+    fn from(error: E) -> Self {
+        let error = error.into();
+        let mut message = error.to_string();
+        for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+            message.push_str(&format!(": {cause}"));
+        }
+        Self::retryable("Error", message)
+    }
+}

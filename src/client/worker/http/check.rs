@@ -1,0 +1,56 @@
+//! Finds out in advance why a worker could not send a request as written.
+//!
+//! Callers: the node, when an HTTP job or notification is saved. Invariants: nothing is sent and no name is resolved; a
+//! warning names a field and a missing secret, and quotes nothing else of the request.
+
+use super::HttpHandler;
+use super::fill::Filler;
+use super::request::url_of;
+use punctual_wire::{HttpCall, Warning};
+
+/// Ends up in the attempt's record too.
+pub(super) const UNFILLED: &str =
+    "body: contains ${NAME} without a secret of that name, and that text is sent as it is";
+
+impl HttpHandler {
+    /// Warnings about a tenant's request that this worker would reject, or could not complete. Each `detail` starts with the
+    /// name of a field.
+    #[must_use]
+    pub fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        let mut warn = |code: &str, detail: String| {
+            let code = code.to_owned();
+            warnings.push(Warning { code, detail });
+        };
+        match url_of(call).map(|url| self.places.check_in_advance(tenant, &url)) {
+            Ok(Ok(())) => {}
+            Ok(Err(why)) => warn("undeliverable", format!("url: cannot be delivered: {why}")),
+            Err(_) => warn(
+                "undeliverable",
+                "url: cannot be delivered: its host or port is invalid".into(),
+            ),
+        }
+        let mut filler = Filler::new(&self.secrets, tenant);
+        let url = filler.url(call.url.as_deref().unwrap_or_default()).err();
+        let mut texts = call.headers.iter().flatten();
+        let header = texts.find_map(|(_, text)| filler.header(text).err());
+        let sign = call
+            .sign
+            .as_deref()
+            .and_then(|name| filler.value(name).err());
+        for (field, why) in [("url", url), ("headers", header), ("sign", sign)] {
+            if let Some(why) = why {
+                warn(
+                    "secret_missing",
+                    format!("{field}: cannot be delivered: {why}"),
+                );
+            }
+        }
+        match call.body.as_ref().map(|body| filler.body(body, "")) {
+            Some(Err(why)) => warn("undeliverable", format!("body: cannot be delivered: {why}")),
+            _ if filler.has_unfilled => warn("secret_missing", UNFILLED.to_owned()),
+            _ => {}
+        }
+        warnings
+    }
+}

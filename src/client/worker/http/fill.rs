@@ -1,0 +1,135 @@
+//! Replaces `${NAME}` with secrets, encoded for the place where they stand.
+//!
+//! Callers: `worker::http::request`. Invariant: every value that is filled in is known to the [`Redactor`].
+
+use std::collections::BTreeMap;
+
+use super::redact::Redactor;
+use super::secrets::{Secrets, is_name};
+use crate::segment;
+use punctual_wire::Json;
+
+/// Most different names that one request looks up.
+const NAMES_MAX: usize = 32;
+/// Longest URL, header or body after filling, in bytes.
+const FILLED_MAX: usize = 1 << 20;
+
+/// What happens to a `${…}` that has no value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Missing {
+    /// It is an error.
+    Fails,
+    /// It is an error if it is a valid name, and text otherwise.
+    FailsIfName,
+    /// It is text: bodies often hold scripts and templates.
+    Stays,
+}
+
+/// Fills in the secrets of one request.
+pub(super) struct Filler<'a> {
+    secrets: &'a Secrets,
+    tenant: &'a str,
+    values: BTreeMap<String, Result<String, String>>,
+    pub(super) redactor: Redactor,
+    /// The body holds a `${NAME}` for which there is no secret.
+    pub(super) has_unfilled: bool,
+}
+
+impl<'a> Filler<'a> {
+    pub(super) fn new(secrets: &'a Secrets, tenant: &'a str) -> Self {
+        Self {
+            secrets,
+            tenant,
+            values: BTreeMap::new(),
+            redactor: Redactor::default(),
+            has_unfilled: false,
+        }
+    }
+
+    /// The value of a secret, read once for each request.
+    pub(super) fn value(&mut self, name: &str) -> Result<String, String> {
+        if let Some(known) = self.values.get(name) {
+            return known.clone();
+        }
+        if self.values.len() >= NAMES_MAX {
+            return Err(format!("a request may use at most {NAMES_MAX} secrets"));
+        }
+        let value = self.secrets.value(self.tenant, name);
+        if let Ok(value) = &value {
+            self.redactor.add(value);
+        }
+        self.values.insert(name.to_owned(), value.clone());
+        value
+    }
+
+    pub(super) fn header(&mut self, text: &str) -> Result<String, String> {
+        self.fill(text, Missing::Fails, str::to_owned)
+    }
+
+    /// In the path a secret may span several segments, as those of Slack do.
+    pub(super) fn url(&mut self, url: &str) -> Result<String, String> {
+        let in_path = |value: &str| segment(value).replace("%2F", "/").replace("%3A", ":");
+        let url = url.split('#').next().unwrap_or(url);
+        let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+        let path = self.fill(path, Missing::FailsIfName, in_path)?;
+        Ok(path + &self.fill(query, Missing::FailsIfName, segment)?)
+    }
+
+    /// Works on the JSON source, so a dollar sign that is escaped there stays text. `media_type` is that of a body that is a
+    /// string, in lower case.
+    pub(super) fn body(&mut self, body: &Json, media_type: &str) -> Result<Json, String> {
+        let is_string = body.text().starts_with('"');
+        let encode = |value: &str| match media_type {
+            _ if !is_string => in_json(value),
+            t if t.contains("x-www-form-urlencoded") => segment(value),
+            t if t.contains("json") => in_json(&in_json(value)),
+            t if t.contains("xml") => in_json(&in_xml(value)),
+            _ => in_json(value),
+        };
+        let filled = self.fill(body.text(), Missing::Stays, encode)?;
+        Json::from_text(filled).map_err(|_| "the body is not JSON after filling in secrets".into())
+    }
+
+    fn fill(
+        &mut self,
+        text: &str,
+        missing: Missing,
+        encode: impl Fn(&str) -> String,
+    ) -> Result<String, String> {
+        let mut pieces = text.split("${");
+        let mut filled = pieces.next().unwrap_or_default().to_owned();
+        for piece in pieces {
+            let named = piece.split_once('}');
+            let named = named.filter(|(name, _)| missing == Missing::Fails || is_name(name));
+            match named.map(|(name, rest)| (self.value(name), rest)) {
+                Some((Ok(value), rest)) => filled.extend([encode(&value).as_str(), rest]),
+                Some((Err(why), _)) if missing != Missing::Stays => return Err(why),
+                unfilled => {
+                    self.has_unfilled |= unfilled.is_some();
+                    filled.extend(["${", piece]);
+                }
+            }
+            if filled.len() > FILLED_MAX {
+                return Err("the request is larger than 1 MiB with its secrets filled in".into());
+            }
+        }
+        Ok(filled)
+    }
+}
+
+/// As the contents of a JSON string.
+fn in_json(value: &str) -> String {
+    let quoted = serde_json::Value::from(value).to_string();
+    quoted
+        .get(1..quoted.len() - 1)
+        .unwrap_or_default()
+        .to_owned()
+}
+
+fn in_xml(value: &str) -> String {
+    let escape = |c: char| match c {
+        '&' | '<' | '>' | '"' | '\'' => format!("&#{};", u32::from(c)),
+        other => other.to_string(),
+    };
+    value.chars().map(escape).collect()
+}

@@ -1,0 +1,97 @@
+//! Jobs that are claimed before a slot is free, so that short jobs do not wait for the next claim.
+//!
+//! Callers: `worker::run`. Invariants:
+//! 1. A worker prefetches only after [`STREAK`] short jobs in a row, and only as many as it runs during one claim.
+//! 2. No job waits here for longer than [`WAIT_MAX`]. After that it is released for other workers, and prefetching stops.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::held::Held;
+
+const STREAK: u32 = 16;
+/// A job that takes longer is not short.
+const SHORT: Duration = Duration::from_millis(25);
+const WAIT_MAX: Duration = Duration::from_millis(250);
+/// Most prefetched jobs for each slot.
+const PER_SLOT: u32 = 4;
+/// Waiting must not use up a noticeable part of an attempt's time limit.
+const TIME_LEFT_MIN: Duration = Duration::from_secs(5);
+
+/// The claimed jobs that have not started, and the measurements that say how many there should be.
+#[derive(Default)]
+pub(super) struct Prefetch {
+    waiting: VecDeque<(Arc<Held>, Instant)>,
+    streak: u32,
+    /// Moving averages.
+    job_time: Duration,
+    claim_time: Duration,
+}
+
+impl Prefetch {
+    /// How many jobs to hold beyond the running ones.
+    pub(super) fn target(&self, slots: u32) -> u32 {
+        if self.streak < STREAK {
+            return 0;
+        }
+        let during_claim =
+            self.claim_time.as_micros() * u128::from(slots) / self.job_time.as_micros().max(1);
+        u32::try_from(during_claim)
+            .unwrap_or(u32::MAX)
+            .min(slots * PER_SLOT)
+    }
+
+    pub(super) fn job_ended(&mut self, held: &Held, took: Duration) {
+        if took > SHORT || !may_wait(held) {
+            self.streak = 0;
+        } else {
+            self.streak = self.streak.saturating_add(1);
+            self.job_time = (self.job_time * 7 + took) / 8;
+        }
+    }
+
+    /// For a claim that returned as many jobs as it asked for. Any other may have waited for work.
+    pub(super) fn claim_filled(&mut self, took: Duration) {
+        self.claim_time = (self.claim_time * 7 + took.min(SHORT)) / 8;
+    }
+
+    pub(super) fn len(&self) -> u32 {
+        u32::try_from(self.waiting.len()).unwrap_or(u32::MAX)
+    }
+
+    pub(super) fn push(&mut self, held: Arc<Held>) {
+        let mut until = Instant::now();
+        if may_wait(&held) {
+            until += WAIT_MAX;
+        } else {
+            self.streak = 0;
+        }
+        self.waiting.push_back((held, until));
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Arc<Held>> {
+        self.waiting.pop_front().map(|(held, _)| held)
+    }
+
+    /// When the waiting jobs have to be released.
+    pub(super) fn overdue_at(&self) -> Option<Instant> {
+        self.waiting.iter().map(|(_, until)| *until).min()
+    }
+
+    /// Takes all waiting jobs, and stops prefetching until jobs have proved short again.
+    pub(super) fn give_up(&mut self) -> Vec<Arc<Held>> {
+        self.streak = 0;
+        self.waiting.drain(..).map(|(held, _)| held).collect()
+    }
+}
+
+fn may_wait(held: &Held) -> bool {
+    let lease = held.lease();
+    // If this worker crashed, a job on its last attempt would become a dead letter without having run.
+    let is_last_attempt = lease.attempt == lease.max_attempts;
+    let is_urgent = lease.deadline_at.is_some() && held.time_left() < TIME_LEFT_MIN;
+    !is_last_attempt && !is_urgent
+}
