@@ -109,6 +109,72 @@ fn a_url_is_called_by_a_node_or_by_a_worker_for_calls() {
     assert_eq!(second, ("GET /hook HTTP/1.1".into(), String::new()));
 }
 
+#[test]
+fn the_built_in_worker_starts_again_after_a_drain() {
+    let target = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}/hook", target.local_addr().expect("its address"));
+    let calls = std::thread::spawn(move || [called_once(&target), called_once(&target)]);
+    let listen = free_address().to_string();
+    let data = tempfile::tempdir().expect("a directory");
+    let _node = serve(&listen, &data);
+    let server = format!("http://{listen}");
+    submit(&server, &["--post", &url]);
+
+    let worker = |words: &[&str]| {
+        let words = [&["worker"], words, &["--server", &server, "-o", "json"]].concat();
+        let done = punctual(&words)
+            .stdout(std::process::Stdio::piped())
+            .output();
+        let done = done.expect("the binary starts");
+        assert!(done.status.success(), "{words:?}");
+        serde_json::from_slice::<serde_json::Value>(&done.stdout).expect("JSON")
+    };
+    let listed = worker(&["list"]);
+    worker(&[
+        "drain",
+        listed["items"][0]["worker_id"].as_str().expect("a worker"),
+    ]);
+    submit(&server, &["--post", &url]);
+    calls.join().expect("two calls");
+}
+
+#[test]
+fn a_list_shows_a_state_that_only_a_newer_server_knows() {
+    let newer = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let server = format!("http://{}", newer.local_addr().expect("its address"));
+    std::thread::spawn(move || {
+        let page =
+            r#"{"items":[{"execution_id":"e1","state":"frozen","new":1}],"next_cursor":null}"#;
+        for stream in newer.incoming().flatten() {
+            read_request(&stream).expect("a request");
+            let response = format!(
+                "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{page}",
+                page.len()
+            );
+            (&mut &stream)
+                .write_all(response.as_bytes())
+                .expect("a response");
+        }
+    });
+    let words = [
+        "execution",
+        "list",
+        "--tenant",
+        "default",
+        "--server",
+        &server,
+    ];
+    let listed = punctual(&words)
+        .stdout(std::process::Stdio::piped())
+        .output();
+    let listed = listed.expect("the binary starts");
+    let table = String::from_utf8_lossy(&listed.stdout);
+    assert!(
+        listed.status.success() && table.contains("frozen"),
+        "{table}"
+    );
+}
+
 /// Answers each call: the work is refused, notices are taken. Their bodies.
 fn refusing(target: TcpListener) -> std::sync::mpsc::Receiver<String> {
     let (tell, told) = std::sync::mpsc::channel();

@@ -28,6 +28,7 @@ pub mod dispatch;
 mod explain;
 pub mod forward;
 pub mod handlers;
+pub mod http_jobs;
 pub mod idempotency;
 pub mod issues;
 pub mod locks;
@@ -133,6 +134,7 @@ pub struct Api {
     /// Threads for expensive requests.
     threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn Pages>>,
+    http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
     stopping: AtomicBool,
     stop_told: Notify,
 }
@@ -164,6 +166,7 @@ impl Api {
             )),
             threads: Arc::new(Semaphore::new(offload::THREADS)),
             pages: OnceLock::new(),
+            http_worker: OnceLock::new(),
             stopping: AtomicBool::new(false),
             stop_told: Notify::new(),
         })

@@ -331,6 +331,10 @@ impl Api {
         let revision = written.map_or(row.revision, |(_, revision)| revision);
         let mut shown = view.show(&status, open, !call.rights.sees_payloads());
         shown.revision = call.told(revision);
+        if let Some(told) = &mut shown.status {
+            let warnings = self.delivery_warnings(tenant.as_str(), &row.spec.template);
+            told.warnings.extend(warnings);
+        }
         shown.incarnation = call
             .told(Revision::new(row.incarnation, 0))
             .and(shown.incarnation);

@@ -135,6 +135,18 @@ impl Reply {
         self
     }
 
+    /// Adds the member `warnings` to a body that is a JSON object with members, if there are any warnings.
+    #[must_use]
+    pub fn warning_of(mut self, warnings: &[punctual_wire::Warning]) -> Self {
+        if !warnings.is_empty()
+            && let Some(open) = self.body.strip_suffix(b"}")
+            && let Ok(list) = serde_json::to_vec(warnings)
+        {
+            self.body = [open, b",\"warnings\":", &list, b"}"].concat().into();
+        }
+        self
+    }
+
     /// With the revision as `ETag`.
     #[must_use]
     pub fn etag(self, revision: Revision) -> Self {

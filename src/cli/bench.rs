@@ -64,6 +64,8 @@ struct Step<'a> {
 }
 
 pub(super) async fn run(bench: &Bench, client: &Client, output: &Output) -> Result<Code, Failure> {
+    // Single submissions are measured as single requests.
+    let client = &client.without_batching();
     let queue = format!("bench-{}", SystemClock.wall().millis());
     let path = format!("/v1/queues/{queue}");
     let made = Call::new(Method::Put, &path).json(&json!({"retention": {"succeeded": "1d"}}))?;

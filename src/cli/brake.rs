@@ -106,6 +106,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 dry_run: put.dry_run,
             };
             let answer = write.put(&body, client, output).await?;
+            super::http_call::show_warnings(&answer, output);
             if output.is_json() {
                 return Ok(Code::Ok);
             }

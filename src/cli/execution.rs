@@ -331,6 +331,7 @@ async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code
     submit.placement.lay_over(&mut body);
     body.add_pairs("labels", &submit.labels);
     let answer = client.submit_execution(&body, submit.dry_run).await?;
+    super::http_call::show_warnings(&answer, output);
     if let Some(wait) = submit.wait {
         let id = answer.value.execution_id.clone();
         output.note(&format!("submitted {id}; waiting"));
@@ -359,11 +360,13 @@ pub(super) async fn wait_for(
         let left = until.saturating_duration_since(tokio::time::Instant::now());
         let answer: Answer<Execution> = client.get_execution(execution, left).await?;
         let state = answer.value.state;
-        if state.is_final() || left.is_zero() {
+        // A newer server may have final states that this version does not know.
+        let has_ended = state.is_final() || answer.value.finished_at.is_some();
+        if has_ended || left.is_zero() {
             output.answer(&answer, |e| show(e, output));
             return Ok(match state {
                 ExecutionState::Succeeded => Code::Ok,
-                s if s.is_final() => Code::Unsuccessful,
+                _ if has_ended => Code::Unsuccessful,
                 _ => Code::StillOpen,
             });
         }

@@ -2,10 +2,14 @@
 //!
 //! Callers: `schedule put|set`, `execution submit`. The calls are made by `worker::http`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::body::Body;
 use super::failure::Failure;
+use super::output::Output;
+use punctual_client::Answer;
 use punctual_wire::{HttpCall, Json, Span};
 
 const HEADING: &str = "HTTP call instead of a worker's own work";
@@ -22,13 +26,14 @@ pub(super) struct HttpArgs {
     /// Call this URL with another method.
     #[arg(long, num_args = 2, value_names = ["METHOD", "URL"], group = "target", conflicts_with_all = ["kind", "payload", "payload_file"], help_heading = HEADING)]
     call: Vec<String>,
-    /// What is sent: JSON, or any text.
+    /// The request body: JSON, or any text. ${NAME} is replaced by the secret of that name, as in the URL and headers.
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     body: Option<String>,
     /// A header, such as 'authorization: Bearer ${api_key}', which names a secret; may be given several times.
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header, conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     headers: Vec<(String, String)>,
-    /// Sign it with this secret, as Standard Webhooks says.
+    /// Sign the request (Standard Webhooks) with the secret of this name. A value that starts with whsec_ is decoded as Base64;
+    /// any other is used as raw bytes.
     #[arg(long, value_name = "SECRET", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     sign: Option<String>,
     /// Longest time until the answer is there (default: 30s).
@@ -80,13 +85,38 @@ impl HttpArgs {
         HttpCall {
             url: url.cloned(),
             method: method.map(str::to_ascii_uppercase),
-            headers: (!self.headers.is_empty()).then(|| self.headers.iter().cloned().collect()),
+            headers: (!self.headers.is_empty()).then(|| combined(&self.headers)),
             body: self.body.as_deref().and_then(as_json),
             timeout: self.answer_within,
             sign: self.sign.clone(),
             ..HttpCall::default()
         }
     }
+}
+
+/// Prints the warnings that came with a saved HTTP job or notification.
+pub(super) fn show_warnings<T>(answer: &Answer<T>, output: &Output) {
+    for warning in answer.warnings() {
+        output.note(&format!("warning: {}", warning.detail));
+    }
+}
+
+/// Joins the values of a repeated header, which means the same in HTTP as several lines (RFC 9110, section 5.3).
+fn combined(headers: &[(String, String)]) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::<String, String>::new();
+    for (name, value) in headers {
+        match all
+            .iter_mut()
+            .find(|(seen, _)| seen.eq_ignore_ascii_case(name))
+        {
+            Some((_, joined)) => {
+                let is_cookie = name.eq_ignore_ascii_case("cookie");
+                joined.extend([if is_cookie { "; " } else { ", " }, value.as_str()]);
+            }
+            None => _ = all.insert(name.clone(), value.clone()),
+        }
+    }
+    all
 }
 
 /// JSON as it was written, any other text as a string.
@@ -100,5 +130,21 @@ fn header(text: &str) -> Result<(String, String), String> {
     match text.split_once(':') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.trim().to_owned())),
         _ => Err("write 'name: value'".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_value_of_a_repeated_header_is_lost() {
+        let given = ["X-Tag: a", "Cookie: c=1", "x-tag: b", "Cookie: d=2"];
+        let all = combined(&given.map(|text| header(text).unwrap()));
+        assert_eq!(all.len(), 2);
+        assert_eq!(
+            (all["X-Tag"].as_str(), all["Cookie"].as_str()),
+            ("a, b", "c=1; d=2")
+        );
     }
 }

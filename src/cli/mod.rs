@@ -41,6 +41,7 @@ mod import;
 mod key;
 mod kind;
 mod logging;
+mod newer_server;
 mod notify;
 mod occurrence;
 mod operation;
@@ -207,7 +208,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
 
 async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<exit::Code, Failure> {
     let client = connection.client()?;
-    match noun {
+    let done = match noun {
         Noun::Schedule(verb) => schedule::run(verb, &client, output).await,
         Noun::Execution(verb) => execution::run(verb, &client, output).await,
         Noun::Operation(verb) => operation::run(verb, &client, output).await,
@@ -231,7 +232,9 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Import(what) => import::run(what, connection, output).await,
         // These need no client: `dispatch` has taken them.
         _ => Ok(exit::Code::Ok),
-    }
+    };
+    newer_server::warn(&client, output);
+    done
 }
 
 fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

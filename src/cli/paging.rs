@@ -77,6 +77,7 @@ pub(super) async fn list<T, F>(
     row: impl Fn(&T) -> Vec<String>,
 ) -> Result<(), Failure>
 where
+    T: serde::Serialize + serde::de::DeserializeOwned,
     F: Future<Output = Result<Answer<Page<T>>, Error>>,
 {
     let mut rows = Vec::new();
@@ -87,7 +88,7 @@ where
         let have = u32::try_from(rows.len()).unwrap_or(u32::MAX);
         let want = args.most().saturating_sub(have).min(PAGE_MAX);
         let page = fetch(want, cursor).await?;
-        rows.extend(page.value.items.iter().map(&row));
+        rows.extend(super::newer_server::rows(&page, headings, &row));
         if output.is_json() {
             let page: Page<Json> = serde_json::from_str(&page.text).unwrap_or_default();
             sent.extend(page.items);

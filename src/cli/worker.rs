@@ -14,6 +14,7 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use punctual_base::time::Millis;
+use punctual_client::Authorities;
 use punctual_client::worker::http::{self, HttpHandler};
 use punctual_client::worker::process::{
     AsCron, Ending, Observer, ProcessHandler, Source, Stream, USER_LABEL,
@@ -84,6 +85,12 @@ pub(super) struct Run {
     /// Directory of secrets that calls may name: each file is one, and its name is the secret's.
     #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "DIR")]
     secrets: Option<PathBuf>,
+    /// Send HTTP jobs through this forward proxy, such as "$HTTPS_PROXY". The target's address is still checked.
+    #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "URL")]
+    proxy: Option<String>,
+    /// A host that bypasses the proxy, such as api.internal or '*.svc.cluster.local'; may be given several times.
+    #[arg(long, requires = "proxy", conflicts_with_all = ["command", "run_payload_commands"], value_name = "HOST")]
+    no_proxy: Vec<String>,
     /// Delay after exit 75.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     retry_later: Duration,
@@ -180,14 +187,22 @@ impl Run {
     }
 
     fn calls(&self, connection: &Connection, watch: Watch) -> Result<Calls, Failure> {
-        let handler = HttpHandler::new(http::Settings {
+        let mut handler = HttpHandler::new(http::Settings {
             // A host that hangs leaves a quarter to the others.
             per_host: self.slots - self.slots / 4,
             allowed: self.allowed.clone(),
             public_only: self.public_only,
             secrets: self.secrets.clone(),
-            authorities: connection.authorities()?,
+            // The cluster's own authority must not make public targets untrusted.
+            authorities: connection.authorities()?.map(Authorities::and_system),
         })?;
+        if let Some(proxy) = &self.proxy {
+            // Parsed here, because clap's error would repeat the password.
+            let proxy = proxy
+                .parse()
+                .map_err(|why| Failure::usage(format!("--proxy {why}")))?;
+            handler = handler.with_proxy(&proxy, self.no_proxy.clone())?;
+        }
         Ok(Calls { handler, watch })
     }
 }
@@ -224,11 +239,17 @@ pub(super) async fn run(
     let ended = match args.http {
         true => {
             let calls = args.calls(connection, watch)?;
-            Worker::new(settings, client, calls).run(drain).await
+            Worker::new(settings, client, calls)
+                .without_prefetch()
+                .run(drain)
+                .await
         }
         false => {
             let processes = args.processes(watch);
-            Worker::new(settings, client, processes).run(drain).await
+            Worker::new(settings, client, processes)
+                .without_prefetch()
+                .run(drain)
+                .await
         }
     };
     signals.abort();

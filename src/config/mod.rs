@@ -222,6 +222,10 @@ pub struct HttpCallsConfig {
     pub private_networks: bool,
     /// Directory of secrets.
     pub secrets: Option<PathBuf>,
+    /// The forward proxy for requests.
+    pub proxy: Option<punctual_client::worker::http::Proxy>,
+    /// Hosts that bypass the proxy.
+    pub no_proxy: Vec<String>,
 }
 
 impl Default for HttpCallsConfig {
@@ -233,6 +237,8 @@ impl Default for HttpCallsConfig {
             allow: Vec::new(),
             private_networks: false,
             secrets: None,
+            proxy: None,
+            no_proxy: Vec::new(),
         }
     }
 }

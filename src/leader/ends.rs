@@ -46,7 +46,7 @@ pub enum End {
 }
 
 /// What is shown as 0 before it happens.
-const EXPECTED: [End; 30] = {
+const EXPECTED: [End; 33] = {
     use AttemptOutcome as Attempt;
     use ExecutionState as State;
     use FinalReason as Why;
@@ -71,6 +71,9 @@ const EXPECTED: [End; 30] = {
         End::Final(State::DeadLettered, Why::NonRetryable),
         End::Final(State::DeadLettered, Why::Poison),
         End::Final(State::DeadLettered, Why::TotalTimeout),
+        End::Final(State::DeadLettered, Why::DependencyUnmet),
+        End::Final(State::Cancelled, Why::DependencyUnmet),
+        End::Final(State::Cancelled, Why::Removed),
         End::Skip(Skip::Paused),
         End::Skip(Skip::Overlap),
         End::Skip(Skip::Misfire),
@@ -269,6 +272,21 @@ mod tests {
             term,
             leader,
             index: 9,
+        }
+    }
+
+    /// An alert on `increase()` misses the first event of a series that starts at 1.
+    #[test]
+    fn every_outcome_and_reason_has_a_series_before_it_happens() {
+        for reason in FinalReason::ALL {
+            let has_reason = |end: &End| matches!(end, End::Final(_, why) if why == reason);
+            assert!(EXPECTED.iter().any(has_reason), "{reason:?}");
+        }
+        let attempts = AttemptOutcome::ALL.iter().copied().map(End::Attempt);
+        let skips = SkipReason::ALL.iter().copied().map(End::Skip);
+        let unmet = End::Final(ExecutionState::DeadLettered, FinalReason::DependencyUnmet);
+        for end in attempts.chain(skips).chain([unmet]) {
+            assert!(EXPECTED.contains(&end), "{end:?}");
         }
     }
 

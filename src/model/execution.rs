@@ -164,6 +164,9 @@ pub struct Execution {
     pub spared: u32,
     /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
     pub due_offset: Option<i64>,
+    /// What an HTTP job sends as `Idempotency-Key` and `webhook-id`; unique across clusters and tenants. `None`: it sends
+    /// its id, or is no HTTP job.
+    pub delivery_id: Option<Box<str>>,
 }
 
 impl Execution {

@@ -14,6 +14,7 @@ use crate::notice::{Alarm, NoticeEvent, Notify, Told};
 use crate::policy::{
     MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, Preference, RetryPolicy, Timeouts,
 };
+use punctual_base::http_job;
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, Revision, ScheduleId, TenantNo};
 use punctual_base::rule::RuleSpec;
 use punctual_base::time::{Millis, Timestamp};
@@ -54,6 +55,14 @@ pub struct JobTemplate {
     pub key_slots: Option<u32>,
     /// Workers that get it first.
     pub prefers: Option<Box<Preference>>,
+}
+
+impl JobTemplate {
+    /// Whether an HTTP worker runs it.
+    #[must_use]
+    pub fn is_http_job(&self) -> bool {
+        self.kind.as_str() == http_job::KIND && http_job::has_label(&self.requires)
+    }
 }
 
 /// What a person defines. Counted by `generation`; firing never changes it.

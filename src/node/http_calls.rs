@@ -7,11 +7,15 @@
 //! 2. It speaks to the API of its own node without a connection and without a token: as [`Origin::Node`], which nobody
 //!    outside the process can be. On a node that does not lead, the API passes its calls on.
 //! 3. Without work it costs one waiting claim a node, and without a leader nothing.
+//! 4. Only the node's own stop ends it for good. After a drain, an error or a panic it starts again.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
@@ -20,6 +24,7 @@ use punctual_api::Api;
 use punctual_api::access::Credential;
 use punctual_api::call;
 use punctual_api::dispatch::Origin;
+use punctual_api::http_jobs::HttpWorker;
 use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
@@ -29,7 +34,9 @@ use punctual_client::worker::{
 };
 use punctual_client::{Client, Error, Options, Request, Response, Transport, TransportError};
 use punctual_raft::Consensus;
-use punctual_wire::{Claim, ClaimResult, RenewLeases, ReportLeases, ReportResults};
+use punctual_wire::{
+    Claim, ClaimResult, HttpCall, RenewLeases, ReportLeases, ReportResults, Warning,
+};
 
 /// What the client calls this node; nothing looks it up.
 const ITSELF: &str = "http://this-node";
@@ -43,6 +50,8 @@ const QUIET_TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(500);
 /// When to begin again after the leader refused a claim: another version may lead then.
 const AGAIN: Duration = Duration::from_secs(30);
+/// When to begin again after a drain.
+const AFTER_DRAIN: Duration = Duration::from_millis(100);
 
 /// The worker of a node, until it is told to end.
 pub(super) struct HttpCalls {
@@ -57,6 +66,17 @@ struct Making {
     handler: HttpHandler,
     /// A place for each call under way.
     places: Semaphore,
+    is_running: AtomicBool,
+}
+
+impl HttpWorker for Making {
+    fn is_running(&self) -> bool {
+        self.is_running.load(Ordering::Relaxed)
+    }
+
+    fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning> {
+        self.handler.check(tenant, call)
+    }
 }
 
 impl Making {
@@ -76,22 +96,33 @@ impl HttpCalls {
         api: &Arc<Api>,
         rt: &Arc<dyn Runtime>,
     ) -> Result<Option<Self>, Error> {
-        if !config.http_calls.enabled {
+        let wanted = &config.http_calls;
+        if !wanted.enabled {
+            api.set_http_worker(None);
             return Ok(None);
         }
-        let making = Making {
-            handler: HttpHandler::new(places(config))?,
-            places: Semaphore::new(width::to_usize(config.http_calls.slots.into())),
-        };
-        let making = Arc::new(making);
+        let mut handler = HttpHandler::new(places(config))?;
+        if let Some(proxy) = &wanted.proxy {
+            handler = handler.with_proxy(proxy, wanted.no_proxy.clone())?;
+        }
+        let making = Arc::new(Making {
+            handler,
+            places: Semaphore::new(width::to_usize(wanted.slots.into())),
+            is_running: AtomicBool::new(true),
+        });
+        api.set_http_worker(Some(Arc::clone(&making) as _));
         let mut settings = Settings::for_queues(["*"]);
-        settings.worker_id = format!("node-{}-{:08x}", config.node_id, rt.random_u64() >> 32);
-        settings.slots = config.http_calls.slots;
+        settings.slots = wanted.slots;
         settings.drain_timeout = Some(LAST_CALLS);
         http::claim_calls(&mut settings);
-        let calls = Calls::new(api)?;
+        let (node, random) = (config.node_id, Arc::clone(rt));
+        // The leader remembers which ids were drained, so each start has a new one.
+        let settings = move || Settings {
+            worker_id: format!("node-{node}-{:08x}", random.random_u64() >> 32),
+            ..settings.clone()
+        };
         let (shutdown, drain) = worker::shutdown();
-        let task = work(settings, calls, Arc::clone(&making), drain);
+        let task = work(settings, Calls::new(api)?, Arc::clone(&making), drain);
         Ok(Some(Self {
             shutdown,
             task: rt.spawn("http calls", Box::pin(task)),
@@ -129,18 +160,37 @@ fn places(config: &ServeConfig) -> http::Settings {
     }
 }
 
-async fn work(settings: Settings, calls: Calls, making: Arc<Making>, drain: Drain) {
+async fn work(
+    settings: impl Fn() -> Settings,
+    calls: impl LeaseCalls + Clone,
+    making: Arc<Making>,
+    drain: Drain,
+) {
     loop {
-        let making = Arc::clone(&making);
-        let run = move |work| Arc::clone(&making).call(work);
-        let worker = Worker::new(settings.clone(), calls.clone(), run);
-        match worker.run(drain.clone()).await {
-            // Told to end, by the process or by an operator.
-            Ok(_) => return,
-            Err(error) => {
-                tracing::warn!(%error, "this node makes no HTTP calls for now; trying again soon");
-                tokio::time::sleep(AGAIN).await;
-            }
+        let own = Arc::clone(&making);
+        let run = move |work| Arc::clone(&own).call(work);
+        // A request takes a network round trip, so prefetching would gain little.
+        let worker = Worker::new(settings(), calls.clone(), run).without_prefetch();
+        making.is_running.store(true, Ordering::Relaxed);
+        let ended = AssertUnwindSafe(worker.run(drain.clone()))
+            .catch_unwind()
+            .await;
+        if drain.is_requested() {
+            return;
+        }
+        making.is_running.store(false, Ordering::Relaxed);
+        let (cause, pause) = match ended {
+            Ok(Ok(_)) => ("it was drained".to_owned(), AFTER_DRAIN),
+            Ok(Err(error)) => (error.to_string(), AGAIN),
+            Err(_) => ("it panicked".to_owned(), PAUSE),
+        };
+        tracing::warn!(
+            cause,
+            ?pause,
+            "the built-in HTTP worker stopped; restarting it after a pause"
+        );
+        if tokio::time::timeout(pause, drain.requested()).await.is_ok() {
+            return;
         }
     }
 }

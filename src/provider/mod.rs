@@ -80,6 +80,7 @@ impl Provider {
             client: client.clone(),
         };
         Worker::new(settings, client, attempts)
+            .without_prefetch()
             .run(drain)
             .await
             .map(drop)

@@ -137,7 +137,7 @@ pub(super) fn room_for(
 fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
     let chosen_id = new.id.is_some();
     let id = new.id.unwrap_or_else(|| context.mint(new.tenant));
-    Execution {
+    let mut execution = Execution {
         tenant: new.tenant,
         id,
         chosen_id,
@@ -173,6 +173,20 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         awaited: new.awaited,
         dependents: Vec::new(),
         spared: 0,
+        delivery_id: None,
+    };
+    if execution.template.is_http_job() && context.state.cluster.level() >= 3 {
+        execution.delivery_id = Some(delivery_id(context.state.cluster.id, &execution));
+    }
+    execution
+}
+
+/// A generated id is unique in its cluster. A chosen one is not: other tenants use it too, and it can be used again after a
+/// delete. The log position of the submission stands in for it.
+fn delivery_id(cluster: u64, new: &Execution) -> Box<str> {
+    match new.chosen_id {
+        true => format!("{cluster:016x}-{:016x}", new.revision.number()).into(),
+        false => format!("{cluster:016x}-{}", new.id).into(),
     }
 }
 

@@ -178,8 +178,12 @@ fn settle(
             tally.failed += u64::from(!is_good);
         })?;
     }
+    let wish = Wish {
+        is_retry_after: execution.template.is_http_job() && context.state.cluster.level() >= 3,
+        ..end.wish
+    };
     Ok(
-        match retrying::next(execution, end.outcome, end.wish, context.now) {
+        match retrying::next(execution, end.outcome, wish, context.now) {
             // Without a delay it would keep its place at the head of the line, and be every probe.
             Next::Ready if is_spared => Next::Later {
                 state: ExecutionState::BackingOff,

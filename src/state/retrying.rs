@@ -5,6 +5,7 @@
 //! attempts, lease losses, elapsed time, total time; a request to cancel and a success go before
 //! them all.
 
+use punctual_base::http_job::RETRY_AFTER_MAX;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::execution::{
     AttemptOutcome, Execution, ExecutionState, FinalReason, RELEASES_AT_ONCE_MAX,
@@ -18,6 +19,8 @@ pub(super) struct Wish {
     pub(super) retryable: bool,
     /// The worker's own delay after a failure.
     pub(super) retry_in: Option<Millis>,
+    /// `retry_in` is a target's `Retry-After`: it may lengthen the backoff, also beyond `max_backoff`, but never shortens it.
+    pub(super) is_retry_after: bool,
     /// The worker's own delay after a release; zero: none.
     pub(super) delay: Millis,
     /// Uniform draw for jitter.
@@ -30,6 +33,7 @@ impl Wish {
         Self {
             retryable: true,
             retry_in: None,
+            is_retry_after: false,
             delay: Millis::ZERO,
             draw,
         }
@@ -163,6 +167,9 @@ pub(super) fn next(
     }
     let failures = execution.attempts_started.saturating_add(execution.spared);
     let delay = match wish.retry_in {
+        Some(wanted) if wish.is_retry_after => wanted
+            .min(retry.max_backoff.max(RETRY_AFTER_MAX))
+            .max(retry.jittered_backoff(failures, wish.draw)),
         Some(wanted) => wanted.min(retry.max_backoff),
         None => retry.jittered_backoff(failures, wish.draw),
     };

@@ -74,7 +74,12 @@ impl Patch {
         let is_http = |schedule: &wire::Schedule| schedule.kind.as_deref() == Some(KIND);
         let becomes_http = schedule.http.is_none()
             && is_http(&merged)
-            && (!is_http(schedule) || merged.requires != schedule.requires);
+            && (!is_http(schedule)
+                || merged.requires != schedule.requires
+                || merged
+                    .payload
+                    .as_ref()
+                    .is_some_and(crate::convert::http_call::is_request));
         let keeps_job = sent(merged.http.as_ref()) != sent(own.http.as_ref())
             || payload(&merged) != payload(&own)
             || has_url(merged.http.as_ref()) && !has_url(own.http.as_ref());

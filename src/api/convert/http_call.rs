@@ -1,7 +1,7 @@
 //! HTTP calls: what people write as `http`, and the kind, payload and label that are stored for it.
 //!
 //! Callers: `convert::schedule`, for schedules and submissions, and the actions that show a schedule. Invariants:
-//! 1. Nothing behind the API knows of HTTP calls: they are executions that only workers for calls get.
+//! 1. An HTTP job is an execution that only HTTP workers get. Other work may have the same kind ([`is_long_form`]).
 //! 2. [`shown`] gives back what [`expand`] was given.
 
 use hyper::header::{HeaderName, HeaderValue};
@@ -10,6 +10,7 @@ use hyper::{Method, Uri};
 use crate::body;
 use crate::convert::schedule::TemplateWire;
 use crate::issues::{At, Issues};
+use punctual_base::http_job;
 use punctual_model::schedule::JobTemplate;
 use punctual_wire::http_call::{KIND, LABEL, is_own_header};
 use punctual_wire::{HttpCall, HttpPayload, Json, View, limits};
@@ -33,7 +34,7 @@ pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
             }
             call
         }
-        None if wire.kind == Some(KIND) && wire.view != Some(View::Basic) => {
+        None if is_long_form(wire) => {
             let payload = wire.payload.take().unwrap_or_default();
             match body::read::<HttpPayload>(payload.text().as_bytes()) {
                 Ok(payload) => {
@@ -62,12 +63,34 @@ pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
     requires.insert(name.to_owned(), value.to_owned());
 }
 
+/// Whether kind and payload spell out an HTTP job: it requires the label, or its payload [`is_request`].
+/// Anything else of that kind is the application's own work.
+fn is_long_form(wire: &TemplateWire<'_>) -> bool {
+    wire.kind == Some(KIND)
+        && wire.view != Some(View::Basic)
+        && (wire.requires.as_ref().is_some_and(http_job::has_label)
+            || wire.payload.as_ref().is_some_and(is_request))
+}
+
+/// Whether a payload is `{"http": {…}}` and nothing else.
+#[must_use]
+pub fn is_request(payload: &Json) -> bool {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct OnlyHttp {
+        http: Json,
+    }
+    let is_object = |json: &Json| json.text().starts_with('{');
+    is_object(payload)
+        && payload
+            .parse::<OnlyHttp>()
+            .is_ok_and(|only| is_object(&only.http))
+}
+
 /// The call of a template that is one, for answers.
 #[must_use]
 pub fn shown(template: &JobTemplate) -> Option<HttpCall> {
-    let (name, value) = LABEL;
-    let is_call =
-        template.kind.as_str() == KIND && template.requires.get(name).is_some_and(|v| v == value);
+    let is_call = template.is_http_job();
     let payload = is_call.then(|| Json::from_stored(&template.payload))?;
     payload
         .parse::<HttpPayload>()
@@ -125,6 +148,15 @@ fn check_url(issues: &mut Issues, at: &At<'_>, url: Option<&str>) {
     let Some(url) = url else {
         return issues.add(at, "required", "is required: the address to call");
     };
+    let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
+    if after_scheme
+        .split(['/', '?'])
+        .next()
+        .is_some_and(|host| host.contains("${"))
+    {
+        let detail = "has a secret in place of its host; write the scheme and host out, and use ${NAME} in the path or query";
+        return issues.add(at, "invalid", detail);
+    }
     let parsed = url.parse::<Uri>();
     let authority = parsed.as_ref().ok().and_then(Uri::authority);
     let scheme = parsed.as_ref().ok().and_then(Uri::scheme_str);
@@ -153,6 +185,9 @@ mod tests {
             ("https://example.com/hook?a=1", true),
             ("http://127.0.0.1:8080", true),
             ("http://[::1]/", true),
+            ("https://example.com/${path}?key=${key}", true),
+            ("https://${host}/", false),
+            ("${hook}", false),
             ("ftp://example.com/", false),
             ("example.com/hook", false),
             ("/hook", false),

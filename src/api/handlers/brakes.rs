@@ -97,8 +97,14 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let done = api
         .administer(&call, format!("brake {scope}"), &purpose, command)
         .await?;
+    let owner = match &scope {
+        BrakeScope::Key { tenant, .. } => tenant.as_str(),
+        _ => "default",
+    };
+    let notify = spec.as_ref().and_then(|spec| spec.notify.as_ref());
+    let warnings = api.notification_warnings(owner, notify);
     let Some((spec, revision)) = super::first_written(&done, spec) else {
-        return written_reply(&done, &shown(&api, &call, &scope));
+        return Ok(written_reply(&done, &shown(&api, &call, &scope))?.warning_of(&warnings));
     };
     let slowed = api
         .state(&call)

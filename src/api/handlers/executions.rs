@@ -15,6 +15,7 @@ use crate::call::Call;
 use crate::convert::execution::cancelled_out;
 use crate::cursor::ListQuery;
 use crate::handlers::{deleted_reply, words};
+use crate::http_jobs::Requests;
 use crate::problem::{Code, Error};
 use crate::reads::{Image, show_execution, tenant_no};
 use crate::reply::Reply;
@@ -156,8 +157,9 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::SubmitExecution = call.body()?;
     let tenant = call.tenant()?;
     let purpose = api.purpose(&call, None)?;
+    let warnings = api.warnings_about(tenant.as_str(), &Requests::of_submission(&body));
     let done = api.submit_execution(&call, &tenant, body, purpose).await?;
-    made_reply(&api, &call, &tenant, &done)
+    Ok(made_reply(&api, &call, &tenant, &done)?.warning_of(&warnings))
 }
 
 /// The answer to whatever made or found an execution: a new one as it was made, another as it is now.

@@ -145,10 +145,10 @@ fn decisions() -> [Route; 3] {
 }
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    created(
-        &api.create_plan(&call, Source::Manifests(call.body()?))
-            .await?,
-    )
+    let body: wire::CreatePlan = call.body()?;
+    let warnings = api.manifest_warnings(&body.manifests);
+    let plan = api.create_plan(&call, Source::Manifests(body)).await?;
+    Ok(created(&plan)?.warning_of(&warnings))
 }
 
 async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -129,6 +129,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
             "there is an admin token; a new cluster has one as soon as its nodes know each other";
         checks.push(check("access", api.has_admin(), detail));
     }
+    checks.extend(http_worker_check(&api));
     if status.is_leader() {
         let detail = "the leader has rebuilt, fires and grants";
         checks.push(check("office", api.leader.in_office(), detail));
@@ -155,6 +156,17 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         checks.push(check("clock", clock.confirmed, detail));
     }
     health_reply(checks)
+}
+
+fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
+    let runs = api.http_worker_runs()?;
+    // A leader of level 1 rejects the worker's claims; that must not stall a rolling upgrade.
+    let is_upgrading = api.replica.resident().cluster.level() < 2;
+    let detail = match runs {
+        true => "the built-in HTTP worker is running",
+        false => "the built-in HTTP worker is not running and will be restarted; see the log",
+    };
+    Some(check("http_worker", runs || is_upgrading, detail))
 }
 
 async fn openapi(api: Arc<Api>, _: Call) -> Result<Reply, Error> {

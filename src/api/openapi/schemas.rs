@@ -94,6 +94,32 @@ pub(super) fn settle(schemas: &mut Map<String, Value>, uses: &Uses) {
         }
         walk(schema, &mut tell_default);
     }
+    add_warnings(schemas);
+}
+
+/// Describes the optional member that `Reply::warning_of` adds to these responses.
+fn add_warnings(schemas: &mut Map<String, Value>) {
+    let warnings = serde_json::json!({
+        "type": "array",
+        "items": {"$ref": format!("{PREFIX}Warning")},
+        "readOnly": true,
+        "description": "Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the \
+            response to a write, and only if there are any.",
+    });
+    for name in [
+        "Brake",
+        "Execution",
+        "Plan",
+        "ScheduleBatchResult",
+        "SubmitBatchResult",
+    ] {
+        let fields = schemas
+            .get_mut(name)
+            .and_then(|schema| schema.get_mut("properties"));
+        if let Some(Value::Object(fields)) = fields {
+            fields.insert("warnings".to_owned(), warnings.clone());
+        }
+    }
 }
 
 /// Calls `visit` with a schema and then with those inside it.

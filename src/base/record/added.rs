@@ -350,6 +350,7 @@ pub const ADDED: &[Added] = &[
     row("OperationItem", "Update", 0, 2),
     row("OperationSpec", "", 7, 2),
     row("Operation", "", 17, 2),
+    row("Execution", "", 35, 3),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

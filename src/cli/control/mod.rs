@@ -189,7 +189,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     let decided = match verb {
         Verb::Validate { dir, .. } => return files::validate(dir.as_deref(), output),
         Verb::Diff(planning) | Verb::Plan(planning) => {
-            let plan = planning.plan(client, is_diff).await?;
+            let plan = planning.plan(client, is_diff, output).await?;
             return Ok(told(&plan, planning.format, output));
         }
         Verb::Apply {
@@ -217,7 +217,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
 }
 
 impl Planning {
-    async fn plan(&self, client: &Client, dry_run: bool) -> Result<Plan, Failure> {
+    async fn plan(&self, client: &Client, dry_run: bool, output: &Output) -> Result<Plan, Failure> {
         let (Some(dir), Some(collection)) = (&self.dir, self.collection.clone()) else {
             return Err(Failure::usage(
                 "specify a directory of manifests and a --collection",
@@ -235,7 +235,10 @@ impl Planning {
             source_ref: self.source.clone(),
         };
         match client.create_plan(&body, dry_run).await {
-            Ok(answer) => Ok(answer.value),
+            Ok(answer) => {
+                super::http_call::show_warnings(&answer, output);
+                Ok(answer.value)
+            }
             Err(Error::Problem(problem))
                 if problem
                     .errors
@@ -248,10 +251,10 @@ impl Planning {
         }
     }
 
-    async fn gives(&self, hash: &str, client: &Client) -> Result<bool, Failure> {
+    async fn gives(&self, hash: &str, client: &Client, output: &Output) -> Result<bool, Failure> {
         let (stored, now) = (
             client.get_plan(hash).await?.value,
-            self.plan(client, true).await?,
+            self.plan(client, true, output).await?,
         );
         if stored.applied_count == 0 {
             return Ok(now.plan_hash == stored.plan_hash);
@@ -272,9 +275,9 @@ impl Planning {
         output: &Output,
     ) -> Result<Code, Failure> {
         let plan = match hash {
-            None => applied(self.plan(client, false).await?, client).await?,
+            None => applied(self.plan(client, false, output).await?, client).await?,
             Some(hash) => {
-                if self.dir.is_some() && !self.gives(&hash, client).await? {
+                if self.dir.is_some() && !self.gives(&hash, client, output).await? {
                     let why = "the manifests no longer give this plan; run `punctual plan` again and review the new plan";
                     return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
                 }

@@ -141,7 +141,13 @@ fn throttles_ramps_and_placement_are_asked_for_by_flags() {
             work,
         ),
     ] {
-        let server = serve(&[(200, "{}")]);
+        let is_submission = words.starts_with("execution submit");
+        let response = if is_submission {
+            r#"{"execution_id":"e"}"#
+        } else {
+            "{}"
+        };
+        let server = serve(&[(200, response)]);
         let words = format!("{words} -o json");
         let (code, _, err) = punctual(&server.url, &words.split(' ').collect::<Vec<_>>());
         assert_eq!(code, 0, "{words}: {err}");

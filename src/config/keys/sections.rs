@@ -298,4 +298,30 @@ pub(super) const KEYS: &[Key] = &[
             ],
         )
     },
+    Key {
+        example: "\"http://proxy.internal:3128\"",
+        range: "http://[user:password@]host:port, or https://",
+        since: "0.2.0",
+        set: |c, v| {
+            let proxy = text(v)?.parse().map_err(|why| format!("{why}"))?;
+            c.http_calls.proxy = Some(proxy);
+            Ok(())
+        },
+        get: |c| quoted(&c.http_calls.proxy.as_ref()?.to_string()),
+        ..key(
+            "http_calls.proxy",
+            &[
+                "Send HTTP jobs and notifications through this forward proxy; HTTPS_PROXY is not read. The target's",
+                "address is still checked. `config show` leaves the credentials out.",
+            ],
+        )
+    },
+    Key {
+        default: "[]",
+        range: "hosts, such as [\"api.internal\", \"*.svc.cluster.local\"]",
+        since: "0.2.0",
+        set: |c, v| host_patterns(v).map(|h| c.http_calls.no_proxy = h),
+        get: |c| list(&c.http_calls.no_proxy),
+        ..key("http_calls.no_proxy", &["Hosts that bypass the proxy."])
+    },
 ];

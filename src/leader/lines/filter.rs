@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Claim;
+use punctual_base::http_job;
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::execution::Labels;
 
@@ -36,6 +37,10 @@ impl Filter {
             let shown = self.labels.get(name);
             shown.is_some_and(|s| s == value || s == "*" || s.split(',').any(|one| one == value))
         };
-        self.kinds.as_ref().is_none_or(|k| k.contains(kind)) && requires.iter().all(has)
+        // An application's own work of the kind `http-call` is not for HTTP workers.
+        let is_own_work = kind.as_str() == http_job::KIND && !http_job::has_label(requires);
+        self.kinds.as_ref().is_none_or(|k| k.contains(kind))
+            && requires.iter().all(has)
+            && !(is_own_work && http_job::has_label(&self.labels))
     }
 }

@@ -70,6 +70,10 @@ impl Model {
             return dead(FinalReason::Poison);
         }
         let delay = match ending.retry_in {
+            Some(asked) if row.template.is_http_job() && self.cluster.raised_to >= 3 => {
+                let usual = backoff(retry, row.attempts_started + row.spared, ending.draw);
+                usual.max(asked.min(retry.max_backoff.max(Millis::days(1))))
+            }
             Some(own) => own.min(retry.max_backoff),
             None => backoff(retry, row.attempts_started + row.spared, ending.draw),
         };

@@ -83,6 +83,15 @@ fn total_deadline(row: &Execution) -> Option<Timestamp> {
 impl Model {
     // ---- creation ---------------------------------------------------------------------------------------------
 
+    fn delivery_id(&self, row: &Execution) -> Option<Box<str>> {
+        let own = match row.chosen_id {
+            true => format!("{:016x}", self.revision().number()),
+            false => row.id.to_string(),
+        };
+        let has_one = row.template.is_http_job() && self.cluster.raised_to >= 3;
+        has_one.then(|| format!("{:016x}-{own}", self.cluster.id).into())
+    }
+
     pub(super) fn create(&mut self, new: New) -> Result<ExecutionId, Refusal> {
         self.room(new.tenant, Some(new.queue), None)?;
         let minted = new.id.is_none();
@@ -126,7 +135,9 @@ impl Model {
             awaited: new.awaited,
             dependents: Vec::new(),
             spared: 0,
+            delivery_id: None,
         };
+        row.delivery_id = self.delivery_id(&row);
         self.note(self.operation, |tally| tally.made += 1);
         let mut body = None;
         if row.template.payload.len() > 1_024 {

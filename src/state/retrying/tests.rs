@@ -42,6 +42,7 @@ fn execution() -> Execution {
         awaited: None,
         dependents: Vec::new(),
         spared: 0,
+        delivery_id: None,
     }
 }
 

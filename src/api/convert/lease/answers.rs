@@ -6,6 +6,7 @@ use punctual_leader::Claimed;
 use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::{Granted, LostReason, ReportResult};
 use punctual_state::resident::Resident;
+use punctual_wire::http_call::DELIVERY_ID_LABEL;
 use punctual_wire::{self as wire, Json};
 
 /// The answer to a claim.
@@ -45,6 +46,10 @@ fn lease_out(
         (a, b) => a.or(b),
     };
     let started = row.started_at.unwrap_or(lease.granted_at);
+    let mut labels = template.labels.clone();
+    if let Some(id) = &row.delivery_id {
+        labels.insert(DELIVERY_ID_LABEL.to_owned(), id.to_string());
+    }
     wire::Lease {
         execution_id: row.id.to_string(),
         attempt: lease.attempt,
@@ -69,7 +74,7 @@ fn lease_out(
             .last()
             .map_or_else(Json::null, |a| Json::from_stored(&a.error)),
         progress: Json::from_stored(&row.progress),
-        labels: template.labels.clone(),
+        labels,
         traceparent: row.traceparent.clone(),
     }
 }

@@ -9,6 +9,7 @@ use super::{shown_after, submitted};
 use crate::Api;
 use crate::actions::Done;
 use crate::call::Call;
+use crate::http_jobs::Requests;
 use crate::idempotency::keys_of_items;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
@@ -65,6 +66,12 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             (0..count).map(|i| purpose.item(i)).collect::<Vec<_>>()
         }
     };
+    let warnings = api.warnings_about_items(
+        body.items
+            .iter()
+            .enumerate()
+            .map(|(i, item)| (tenant.as_str(), i, Requests::of_submission(item))),
+    );
     let results = api
         .submit_executions(&call, &tenant, body.items, &purposes)
         .await?;
@@ -76,6 +83,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         true => api.long_read(respond).await?,
         false => respond(&api)?,
     };
+    let reply = reply.warning_of(&warnings);
     Ok(match index {
         Some(index) => reply.at_index(index),
         None => reply,

@@ -9,6 +9,7 @@ use crate::actions::schedules::{Body, Put};
 use crate::actions::{Done, Purpose};
 use crate::call::Call;
 use crate::handlers::{precondition, written_reply};
+use crate::http_jobs::Requests;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
@@ -164,11 +165,15 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let tenant = call.tenant()?;
     tenant_no(&api.replica.resident(), &tenant)?;
     api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
+    let warnings = api.warnings_about_items(body.items.iter().map(|item| {
+        let name = item.schedule_id.as_deref().unwrap_or_default();
+        (tenant.as_str(), name, Requests::of_schedule(item))
+    }));
     let batch = Batch {
         call: &call,
         tenant,
         purpose: &purpose,
     };
     let items = api.put_schedules(&batch, body.items).await?;
-    Reply::json(200, &wire::ScheduleBatchResult { items })
+    Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.warning_of(&warnings))
 }

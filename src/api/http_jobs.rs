@@ -1,0 +1,181 @@
+//! What the API knows about its node's HTTP worker: whether it runs, and which requests it could not send.
+//!
+//! Callers: `/readyz`, and the endpoints that save or show HTTP jobs and notifications. The node supplies the [`HttpWorker`].
+//! Invariant: a warning names fields and missing secrets but never quotes the request, which the caller may have no right to read.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use crate::Api;
+use crate::convert::{http_call, notify};
+use punctual_base::http_job;
+use punctual_model::notice::Notify;
+use punctual_model::schedule::JobTemplate;
+use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning};
+
+/// Checking an item may read secret files, so only this many items with requests are checked in a batch or plan.
+const CHECKED_ITEMS_MAX: usize = 100;
+/// A larger manifest is rejected anyway, and is not worth parsing.
+const SPEC_BYTES_MAX: usize = 1 << 20;
+
+/// The fields of a submission or schedule that describe HTTP requests.
+#[derive(serde::Deserialize)]
+pub(crate) struct Requests {
+    http: Option<HttpCall>,
+    notify: Option<wire::Notify>,
+}
+
+impl Requests {
+    pub(crate) fn of_submission(body: &wire::SubmitExecution) -> Self {
+        let long_form = || long_form(body.kind.as_deref(), &body.payload);
+        Self {
+            http: body.http.clone().or_else(long_form),
+            notify: body.notify.clone(),
+        }
+    }
+
+    pub(crate) fn of_schedule(body: &wire::Schedule) -> Self {
+        let long_form = || long_form(body.kind.as_deref(), body.payload.as_ref()?);
+        Self {
+            http: body.http.clone().or_else(long_form),
+            notify: body.notify.clone(),
+        }
+    }
+}
+
+fn long_form(kind: Option<&str>, payload: &wire::Json) -> Option<HttpCall> {
+    let is_request = kind == Some(http_job::KIND) && http_call::is_request(payload);
+    Some(
+        is_request
+            .then(|| payload.parse::<HttpPayload>())?
+            .ok()?
+            .http,
+    )
+}
+
+/// The built-in HTTP worker of a node.
+pub trait HttpWorker: Send + Sync {
+    /// Whether it claims jobs now.
+    fn is_running(&self) -> bool;
+
+    /// Why it could not send this request of a tenant as written. Each `detail` starts with a field name of the request.
+    fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning>;
+}
+
+impl Api {
+    /// Registers the node's HTTP worker, once; `None`: the configuration turns it off.
+    pub fn set_http_worker(&self, worker: Option<Arc<dyn HttpWorker>>) {
+        let _set_once = self.http_worker.set(worker);
+    }
+
+    /// Whether the node's HTTP worker runs; `None`: the node is not meant to have one.
+    pub(crate) fn http_worker_runs(&self) -> Option<bool> {
+        Some(self.http_worker.get()?.as_ref()?.is_running())
+    }
+
+    /// Warnings about the HTTP job and the notifications of a schedule.
+    pub(crate) fn delivery_warnings(&self, tenant: &str, template: &JobTemplate) -> Vec<Warning> {
+        let mut warnings = match http_call::shown(template) {
+            Some(call) => self.request_warnings(tenant, "http", &call),
+            None => Vec::from_iter(lacks_request(template)),
+        };
+        warnings.extend(self.notification_warnings(tenant, template.notify.as_ref()));
+        warnings
+    }
+
+    /// The same for a submission or schedule as it was sent.
+    pub(crate) fn warnings_about(&self, tenant: &str, requests: &Requests) -> Vec<Warning> {
+        let notification = requests
+            .notify
+            .as_ref()
+            .and_then(|notify| notify.http.as_ref());
+        let fields = [
+            ("http", requests.http.as_ref()),
+            ("notify.http", notification),
+        ]
+        .into_iter();
+        let warnings =
+            fields.filter_map(|(field, call)| Some(self.request_warnings(tenant, field, call?)));
+        warnings.flatten().collect()
+    }
+
+    /// The same for the items of a batch or plan, each with its tenant and the name that starts its warnings.
+    pub(crate) fn warnings_about_items<'a, N: Display>(
+        &self,
+        items: impl Iterator<Item = (&'a str, N, Requests)>,
+    ) -> Vec<Warning> {
+        let with_requests =
+            items.filter(|(_, _, item)| item.http.is_some() || item.notify.is_some());
+        let mut all = Vec::new();
+        for (tenant, name, requests) in with_requests.take(CHECKED_ITEMS_MAX) {
+            for mut warning in self.warnings_about(tenant, &requests) {
+                warning.detail = format!("{name}: {}", warning.detail);
+                all.push(warning);
+            }
+        }
+        all
+    }
+
+    /// The same for the schedules that a plan puts on this cluster.
+    pub(crate) fn manifest_warnings(&self, manifests: &[wire::Manifest]) -> Vec<Warning> {
+        let is_own = |m: &&wire::Manifest| {
+            m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none()
+        };
+        self.warnings_about_items(manifests.iter().filter(is_own).filter_map(|manifest| {
+            let tenant = manifest
+                .name
+                .split_once('/')
+                .map_or("default", |(tenant, _)| tenant);
+            let spec = Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
+            Some((tenant, &manifest.name, spec.parse().ok()?))
+        }))
+    }
+
+    /// Warnings about notifications that are sent over HTTP.
+    pub(crate) fn notification_warnings(
+        &self,
+        tenant: &str,
+        notify: Option<&Notify>,
+    ) -> Vec<Warning> {
+        let call = notify.and_then(|notify| notify::shown(notify, false).http);
+        call.map_or_else(Vec::new, |call| {
+            self.request_warnings(tenant, "notify.http", &call)
+        })
+    }
+
+    fn request_warnings(&self, tenant: &str, field: &str, call: &HttpCall) -> Vec<Warning> {
+        match self.http_worker.get() {
+            Some(Some(worker)) => {
+                let mut warnings = worker.check(tenant, call);
+                for warning in &mut warnings {
+                    warning.detail = format!("{field}.{}", warning.detail);
+                }
+                warnings
+            }
+            Some(None) if self.lacks_http_workers() => vec![Warning {
+                code: "no_http_worker".to_owned(),
+                detail: format!(
+                    "{field}: no HTTP worker is connected, so nothing sends this request; set http_calls.enabled = true, \
+                     or run `punctual worker --http`"
+                ),
+            }],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Only the leader knows the workers.
+    fn lacks_http_workers(&self) -> bool {
+        let shows_label =
+            |seen: &punctual_leader::WorkerSeen| http_job::has_label(&seen.takes.labels);
+        self.leader.in_office() && !self.leader.workers().iter().any(shows_label)
+    }
+}
+
+/// The kind without a payload is usually what is left after `"http": null`.
+fn lacks_request(template: &JobTemplate) -> Option<Warning> {
+    let is_bare = template.kind.as_str() == http_job::KIND && template.payload.is_empty();
+    is_bare.then(|| Warning {
+        code: "not_an_http_job".to_owned(),
+        detail: "http: is missing, so this waits for a worker of your own that handles the kind http-call".to_owned(),
+    })
+}

@@ -1,0 +1,50 @@
+//! Shows enum values of a newer server that this version does not know.
+//!
+//! Callers: `cli`, `paging`. The client reads such a value as the field's default, which must not pass for the real one.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::output::Output;
+use punctual_client::{Answer, Client};
+use punctual_wire::Page;
+
+/// Names the unknown values that a command has met.
+pub(super) fn warn(client: &Client, output: &Output) {
+    for unknown in client.unknown_values() {
+        output.note(&format!(
+            "warning: this version does not know the {} {:?} that the server sent, and may show or export a default in \
+             its place; upgrade punctual, or read the exact value with --output json",
+            unknown.field, unknown.value
+        ));
+    }
+}
+
+/// The table rows of a page, with the server's own word in each column that is named after a field with an unknown value.
+pub(super) fn rows<T: Serialize + DeserializeOwned>(
+    page: &Answer<Page<T>>,
+    headings: &[&str],
+    row: impl Fn(&T) -> Vec<String>,
+) -> Vec<Vec<String>> {
+    let mut rows: Vec<_> = page.value.items.iter().map(row).collect();
+    if serde_json::from_str::<Page<T>>(&page.text).is_ok() {
+        return rows;
+    }
+    let sent: Page<Value> = serde_json::from_str(&page.text).unwrap_or_default();
+    for ((cells, item), sent) in rows.iter_mut().zip(&page.value.items).zip(&sent.items) {
+        let read = serde_json::to_value(item).unwrap_or_default();
+        for (cell, heading) in cells.iter_mut().zip(headings) {
+            let field = heading.to_ascii_lowercase();
+            for pointer in [format!("/{field}"), format!("/status/{field}")] {
+                let word = sent
+                    .pointer(&pointer)
+                    .filter(|word| read.pointer(&pointer) != Some(word));
+                if let Some(word) = word.and_then(Value::as_str) {
+                    word.clone_into(cell);
+                }
+            }
+        }
+    }
+    rows
+}
