@@ -210,7 +210,7 @@ impl Compiled {
             return refuse("/rrule", why);
         }
         if self.from != i64::MIN || self.until != i64::MAX {
-            let why = "no occurrence lies between start_at and end_at";
+            let why = "no occurrence lies between start_at and end_at; rules fire only in the years 1970 to 2199";
             let pointer = if self.until == i64::MAX {
                 "/start_at"
             } else {

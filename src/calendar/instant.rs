@@ -53,7 +53,7 @@ pub(crate) fn not_an_instant(pointer: &str, text: &str) -> RuleError {
         .flat_map(char::escape_default)
         .collect();
     let detail = format!(
-        "\"{shown}\" is not a date and time that exists: write 2026-05-01T12:00:00Z, \
+        "\"{shown}\" is not a valid date and time in the years 1970 to 2199: write 2026-05-01T12:00:00Z, \
          2026-05-01T12:00:00+02:00, or 2026-05-01T12:00:00 with time_zone"
     );
     RuleError::new(pointer, Code::InstantSyntax, detail)
@@ -117,6 +117,10 @@ mod tests {
             "２026-01-01T00:00:00Z",
         ] {
             assert_eq!(at(text, None), Err("instant_syntax"), "{text}");
+        }
+        for text in ["12026-01-01T00:00:00Z", "-2026-01-01T00:00:00Z"] {
+            let error = parse_at(text, None, &ZoneData::bundled()).unwrap_err();
+            assert!(error.detail.contains("1970 to 2199"), "{}", error.detail);
         }
         assert_eq!(
             at("2026-01-01T00:00:00", Some("Mars/Base")),

@@ -63,7 +63,7 @@ impl Repeat {
             ));
         };
         let times = read_count(count)?;
-        let start = instant::read(start).ok_or_else(|| not_an_instant(POINTER, start))?;
+        let start = instant::read_strictly(start).ok_or_else(|| not_an_instant(POINTER, start))?;
         let zone = zone_of(start, zone)?;
         let Period {
             months,

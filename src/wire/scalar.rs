@@ -37,7 +37,7 @@ impl FromStr for Instant {
     fn from_str(text: &str) -> Result<Self, String> {
         let Some(written) = instant::read(text).filter(|written| written.offset.is_some()) else {
             return Err(format!(
-                "{:?} is not an instant: write RFC 3339 with an offset, such as \"2026-03-01T09:00:00Z\"",
+                "{:?} is not an instant: write RFC 3339 with an offset and a year from 1900 to 9999, such as \"2026-03-01T09:00:00Z\"",
                 shortened(text)
             ));
         };

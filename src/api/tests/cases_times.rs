@@ -279,7 +279,7 @@ async fn delays_grow_to_their_bound_and_never_wrap() {
     }
 }
 
-/// One grammar for every instant: what one field takes, no other refuses, and what readers take differently is refused.
+/// One grammar for every instant. Only `iso8601`, which is stored as text, is limited to RFC 3339.
 #[tokio::test]
 async fn an_instant_is_read_the_same_wherever_it_stands() {
     let node = Node::leading();
@@ -287,13 +287,14 @@ async fn an_instant_is_read_the_same_wherever_it_stands() {
         ("2030-06-30T23:59:59Z", true),
         ("2030-06-30t23:59:59.123456z", true),
         ("2030-06-30T23:59:59+05:45", true),
-        ("20300630T235959Z", false),
-        ("2030-06-30T23Z", false),
-        ("2030-06-30T23:59:59Z[Europe/Berlin]", false),
-        ("2030-06-30T23:59:60Z", false),
+        ("20300630T235959Z", true),
+        ("2030-06-30T23Z", true),
+        ("2030-06-30T23:59:59Z[Europe/Berlin]", true),
+        ("2030-06-30T23:59:60Z", true),
         ("2030-06-30T24:00:00Z", false),
-        ("2030-06-30T23:59:59+02", false),
-        ("+002030-06-30T23:59:59Z", false),
+        ("2030-06-30T23:59:59+02", true),
+        ("2030-06-30T23:59:59+0200", true),
+        ("+002030-06-30T23:59:59Z", true),
         ("2030-06-30T23:59:59", false),
         ("2030-06-30", false),
     ] {
@@ -306,6 +307,8 @@ async fn an_instant_is_read_the_same_wherever_it_stands() {
         for rule in rules {
             let body = json!({"rule": rule}).to_string();
             let put = node.ask("PUT", SCHEDULE, &body).await;
+            let is_strict = punctual_base::time::instant::read_strictly(text).is_some();
+            let is_read = is_read && (is_strict || rule["iso8601"].is_null());
             assert_eq!(put.status < 300, is_read, "{body}: {:#}", put.body);
         }
         let submit = json!({"kind": "a", "due_at": text}).to_string();

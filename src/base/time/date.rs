@@ -22,7 +22,7 @@ pub struct CivilDate {
 
 /// Text that is no date of the form `2026-12-24`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a date: write it as 2026-12-24, with a day that exists")]
+#[error("not a date: write it as 2026-12-24, with a day that exists in the years 1970 to 2199")]
 pub struct NotADate;
 
 impl CivilDate {

@@ -1,9 +1,8 @@
 //! Instants as text: the one reader of the product.
 //!
-//! Purpose: RFC 3339, the same for every field, parameter and flag; a rule may leave the offset out, because its zone
-//! says it. Callers: [`Timestamp::parse_rfc3339`], and `calendar` for the times in rules.
-//! Invariant: strict and total. What it reads names one time for every reader: no second 60, no hour 24, no `+02`, no
-//! date without dashes, no zone in brackets that would be passed over.
+//! Purpose: RFC 3339 and the other ISO 8601 spellings, the same for every field, parameter and flag; a rule may leave the
+//! offset out, because its zone says it. Callers: [`Timestamp::parse_rfc3339`], and `calendar` for the times in rules.
+//! Invariant: total. A zone in brackets is accepted only after an offset, and the offset decides.
 
 use crate::time::Timestamp;
 use crate::time::date::{CivilDate, days_from_civil};
@@ -29,37 +28,73 @@ impl Written {
     }
 }
 
-/// Reads `2026-05-01T12:00[:00[.000]][Z|+02:00]`; a blank may stand for the `T`.
+/// Reads `2026-05-01T12:00:00.000+02:00`. Dashes, colons, the smaller units and the offset may be left out, and a blank may
+/// stand for the `T`.
 #[must_use]
 pub fn read(text: &str) -> Option<Written> {
-    let (date, rest) = text.split_at_checked(10)?;
-    let date: CivilDate = date.parse().ok()?;
-    let rest = rest.strip_prefix(['T', 't', ' '])?;
-    let end = rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len());
-    let (time, offset) = rest.split_at(end);
-    let (time, fraction) = match time.split_once('.') {
-        Some((time, fraction)) => (time, Some(fraction)),
-        None => (time, None),
+    let (text, annotations) = text.split_at(text.find('[').unwrap_or(text.len()));
+    let (date, rest) = text.split_once(['T', 't', ' '])?;
+    let (time, offset) = rest.split_at(rest.find(['Z', 'z', '+', '-']).unwrap_or(rest.len()));
+    let offset = match offset.split_at_checked(1) {
+        None => None,
+        Some(("Z" | "z", "")) => Some(0),
+        Some(("+", size)) => Some(seconds(size, 59)?),
+        Some(("-", size)) => Some(-seconds(size, 59)?),
+        Some(_) => return None,
     };
-    let mut parts = time.split(':');
-    let (h, m) = (
-        two_digits(parts.next()?, 23)?,
-        two_digits(parts.next()?, 59)?,
-    );
-    let s = match parts.next() {
-        Some(s) => two_digits(s, 59)?,
-        None if fraction.is_some() => return None,
-        None => 0,
-    };
-    if parts.next().is_some() {
+    if !annotations.is_empty() && (offset.is_none() || !annotations.ends_with(']')) {
         return None;
     }
-    let day = days_from_civil(i64::from(date.year), date.month, date.day);
+    let (time, millis) = match time.split_once(['.', ',']) {
+        // Only seconds have a fraction.
+        Some((time, _)) if time.len() < "120000".len() => return None,
+        Some((time, fraction)) => (time, millis(fraction)?),
+        None => (time, 0),
+    };
     Some(Written {
-        label: day * 86_400 + h * 3_600 + m * 60 + s,
-        millis: fraction.map_or(Some(0), millis)?,
-        offset: read_offset(offset)?,
+        label: day(date)? * 86_400 + seconds(time, 60)?,
+        millis,
+        offset,
     })
+}
+
+/// Reads only `2026-05-01T12:00[:00[.000]][Z|+02:00]`. For text that is stored as it is written, which nodes of version 0.1
+/// must be able to read too.
+#[must_use]
+pub fn read_strictly(text: &str) -> Option<Written> {
+    let (date, rest) = text.split_once(['T', 't', ' '])?;
+    let (time, offset) = rest.split_at(rest.find(['+', '-']).unwrap_or(rest.len()));
+    let is_strict = date.parse::<CivilDate>().is_ok()
+        && time.contains(':')
+        && !time.contains(":60")
+        && !text.contains(['[', ','])
+        && [0, "+02:00".len()].contains(&offset.len());
+    read(text).filter(|_| is_strict)
+}
+
+/// `2026-05-01` or `20260501`, also with the year as `+002026`.
+fn day(text: &str) -> Option<i64> {
+    let text = text.strip_prefix("+00").unwrap_or(text);
+    let date: CivilDate = match text.len() {
+        8 => format!("{}-{}-{}", text.get(..4)?, text.get(4..6)?, text.get(6..)?).parse(),
+        _ => text.parse(),
+    }
+    .ok()?;
+    Some(days_from_civil(i64::from(date.year), date.month, date.day))
+}
+
+/// `12`, `12:30`, `1230`, `12:30:15` or `123015`. A leap second counts as the second before it.
+fn seconds(text: &str, last_second: i64) -> Option<i64> {
+    let (hours, mut rest) = text.split_at_checked(2)?;
+    let separator = if rest.starts_with(':') { ":" } else { "" };
+    let mut total = two_digits(hours, 23)? * 3_600;
+    for (max, unit) in [(59, 60), (last_second, 1)] {
+        if !rest.is_empty() {
+            let (digits, after) = rest.strip_prefix(separator)?.split_at_checked(2)?;
+            (total, rest) = (total + two_digits(digits, max)?.min(59) * unit, after);
+        }
+    }
+    rest.is_empty().then_some(total)
 }
 
 /// Digits after the point; those below a millisecond are cut.
@@ -71,25 +106,6 @@ fn millis(digits: &str) -> Option<i64> {
     } else {
         None
     }
-}
-
-/// `None` for nonsense, `Some(None)` for no offset at all.
-#[expect(
-    clippy::option_option,
-    reason = "nonsense and absence are different answers"
-)]
-fn read_offset(text: &str) -> Option<Option<i64>> {
-    let (sign, rest) = match text.split_at_checked(1) {
-        None => return Some(None),
-        Some(("Z" | "z", "")) => return Some(Some(0)),
-        Some(("+", rest)) => (1, rest),
-        Some(("-", rest)) => (-1, rest),
-        Some(_) => return None,
-    };
-    let (h, m) = rest.split_once(':')?;
-    Some(Some(
-        sign * (two_digits(h, 23)? * 3_600 + two_digits(m, 59)? * 60),
-    ))
 }
 
 fn two_digits(text: &str, max: i64) -> Option<i64> {
@@ -123,23 +139,42 @@ mod tests {
     }
 
     #[test]
-    fn what_readers_take_differently_is_refused() {
+    fn other_iso_8601_spellings_mean_what_they_mean_to_another_library() {
         for text in [
             "20260630T235959Z",
+            "20260630T2359+0530",
             "2026-06-30T23Z",
             "2026-06-30T23:59:59Z[Europe/Berlin]",
+            "2026-06-30T23:59:59+02:00[Europe/Berlin][u-ca=iso8601]",
             "2026-06-30T23:59:60Z",
-            "2026-06-30T24:00:00Z",
-            "2026-06-30T23:59:59+02",
-            "2026-06-30T23:59:59+0200",
+            "2026-06-30 23:59:59.25+02",
+            "2026-06-30T23:59:59-0200",
+            "2026-06-30T23:59:59+02:00:30",
             "+002026-06-30T23:59:59Z",
             "2026-06-30T23:59:59,5Z",
+        ] {
+            let theirs: jiff::Timestamp = text.parse().unwrap();
+            let ours = Timestamp::parse_rfc3339(text).map(Timestamp::millis);
+            assert_eq!(ours, Some(theirs.as_millisecond()), "{text}");
+            assert_eq!(read_strictly(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn text_that_names_no_instant_is_rejected() {
+        for text in [
+            "2026-06-30T24:00:00Z",
+            "2026-06-30T23:59.5Z",
+            "2026-06-30T23:5959Z",
+            "2026-06-30T23:59:59+2",
+            "2026-06-30T23:59:59Z[",
             "2026-06-30T23:59:59",
             "1899-12-31T23:59:59Z",
             "9999-12-31T12:00:00Z",
         ] {
             assert_eq!(Timestamp::parse_rfc3339(text), None, "{text}");
         }
+        assert_eq!(read("2026-06-30T23:59:59[Europe/Berlin]"), None);
     }
 
     proptest! {
