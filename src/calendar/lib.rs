@@ -54,6 +54,7 @@ pub use fires::FireReason;
 pub use instant::parse_at;
 pub use preview::{COUNT_MAX, Occurrence, Preview, ZoneChange, preview};
 pub use query::{Count, Excluded, Fire, Lost};
+pub use rrule::parse::stored_rrule;
 pub use warnings::{WARNINGS, Warning};
 pub use zone::Zone;
 pub use zone_data::{ReleaseError, ZoneData};

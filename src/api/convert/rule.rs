@@ -182,7 +182,7 @@ fn when(
         return Some(When::AfterEnd(delay));
     }
     if let Some(text) = &wire.rrule {
-        return Some(When::Rrule(text.clone()));
+        return Some(When::Rrule(punctual_calendar::stored_rrule(text)));
     }
     wire.iso8601.clone().map(When::Iso8601)
 }

@@ -72,6 +72,8 @@ pub(crate) struct Rrule {
     pub(crate) extra: Vec<i64>,
     /// Labels of `EXDATE`, sorted.
     pub(crate) removed: Vec<i64>,
+    /// Days of `EXDATE` values that have no time, sorted.
+    pub(crate) removed_days: Vec<i64>,
     /// The rule as understood, for description.
     pub(crate) text: String,
 }
@@ -80,7 +82,10 @@ impl Rrule {
     /// The first label at or after `from` whose day is not excluded.
     pub(crate) fn next(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let ruled = successors(self.next_ruled(from.max(self.start), excluded), |label| {
-            self.next_ruled(label + 1, excluded)
+            let last = self
+                .removed_day(label)
+                .map_or(label, |day| (day + 1) * DAY - 1);
+            self.next_ruled(last + 1, excluded)
         });
         let later = self.extra.partition_point(|label| *label < from);
         let extra = self.extra.iter().skip(later).copied();
@@ -94,12 +99,19 @@ impl Rrule {
     /// The last label at or before `from` whose day is not excluded.
     pub(crate) fn prev(&self, from: i64, excluded: &Exclusions) -> Option<i64> {
         let ruled = successors(self.prev_ruled(from.min(self.last), excluded), |label| {
-            self.prev_ruled(label - 1, excluded)
+            let first = self.removed_day(label).map_or(label, |day| day * DAY);
+            self.prev_ruled(first - 1, excluded)
         });
         let earlier = self.extra.partition_point(|label| *label <= from);
         let extra = self.extra.iter().take(earlier).rev().copied();
         self.first_kept(ruled, &NONE)
             .max(self.first_kept(extra, excluded))
+    }
+
+    /// The day of a label, if `EXDATE` removes all of it. A search passes such a day in one step.
+    fn removed_day(&self, label: i64) -> Option<i64> {
+        let day = label.div_euclid(DAY);
+        self.removed_days.binary_search(&day).is_ok().then_some(day)
     }
 
     fn first_kept(
@@ -108,7 +120,9 @@ impl Rrule {
         excluded: &Exclusions,
     ) -> Option<i64> {
         labels.find(|label| {
-            self.removed.binary_search(label).is_err() && !excluded.has(label.div_euclid(DAY))
+            self.removed.binary_search(label).is_err()
+                && self.removed_day(*label).is_none()
+                && !excluded.has(label.div_euclid(DAY))
         })
     }
 

@@ -50,6 +50,8 @@ struct Line<'t> {
 struct Stamp {
     label: i64,
     utc: bool,
+    /// It has no time; `label` is its midnight.
+    is_date: bool,
 }
 
 /// Reads the text.
@@ -59,11 +61,7 @@ pub(crate) fn parse(text: &str, given: Given<'_>) -> Result<Parsed, RuleError> {
         let detail = format!("longer than {max} bytes");
         return Err(RuleError::new(POINTER, Code::TooLong, detail));
     }
-    // A line that begins with a blank continues the one before it.
-    let unfolded = text
-        .replace("\r\n", "\n")
-        .replace("\n ", "")
-        .replace("\n\t", "");
+    let unfolded = unfold(text);
     let lines = unfolded.lines().map(str::trim).filter(|l| !l.is_empty());
     let lines: Vec<Line<'_>> = lines.map(line).collect::<Result<_, _>>()?;
     let zone = zone_of(&lines, given)?;
@@ -89,9 +87,38 @@ pub(crate) fn parse(text: &str, given: Given<'_>) -> Result<Parsed, RuleError> {
     };
     let rule = single("RRULE")?.ok_or_else(|| refuse("there is no RRULE line"))?;
     let mut rule = Parts::read(rule.value)?.build(local(start), zone.as_deref())?;
-    rule.extra = dates(&lines, "RDATE", local)?;
-    rule.removed = dates(&lines, "EXDATE", local)?;
+    let time_of_day = rule.start.rem_euclid(DAY);
+    let added = |s: Stamp| Some(local(s) + if s.is_date { time_of_day } else { 0 });
+    rule.extra = dates(&lines, "RDATE", added)?;
+    rule.removed = dates(&lines, "EXDATE", |s| (!s.is_date).then(|| local(s)))?;
+    rule.removed_days = dates(&lines, "EXDATE", |s| s.is_date.then_some(s.label / DAY))?;
     Ok(Parsed { rule, zone })
+}
+
+/// A line that begins with a blank continues the one before it.
+fn unfold(text: &str) -> String {
+    text.replace("\r\n", "\n")
+        .replace("\n ", "")
+        .replace("\n\t", "")
+}
+
+/// The text of a recurrence as it is stored. An `UNTIL` without a time gets the last second of its day, which means the
+/// same and which nodes of version 0.1 can read too.
+#[must_use]
+pub fn stored_rrule(text: &str) -> String {
+    const NAME: &str = "UNTIL=";
+    let unfolded = unfold(text);
+    let start = unfolded.to_ascii_uppercase().find(NAME);
+    let parts = start.and_then(|at| unfolded.split_at_checked(at + NAME.len() + "20260131".len()));
+    match parts {
+        Some((before, after))
+            if before.ends_with(|c: char| c.is_ascii_digit())
+                && !after.starts_with(char::is_alphanumeric) =>
+        {
+            format!("{before}T235959{after}")
+        }
+        _ => text.to_owned(),
+    }
 }
 
 fn line(text: &str) -> Result<Line<'_>, RuleError> {
@@ -153,13 +180,14 @@ fn start_from_rule(given: Given<'_>, zone: Option<&Arc<Zone>>) -> Result<Stamp, 
     Ok(Stamp {
         label: zone.map_or(at, |z| z.label_at(at)),
         utc: zone.is_none(),
+        is_date: false,
     })
 }
 
 fn dates(
     lines: &[Line<'_>],
     name: &str,
-    local: impl Fn(Stamp) -> i64,
+    value: impl Fn(Stamp) -> Option<i64>,
 ) -> Result<Vec<i64>, RuleError> {
     let mut out = Vec::new();
     for text in lines
@@ -167,7 +195,7 @@ fn dates(
         .filter(|l| l.name == name)
         .flat_map(|l| l.value.split(','))
     {
-        out.push(local(stamp(text)?));
+        out.extend(value(stamp(text)?));
     }
     if out.len() > DATES_MAX {
         let detail = format!("more than {DATES_MAX} dates in {name}");
@@ -215,7 +243,11 @@ fn stamp(text: &str) -> Result<Stamp, RuleError> {
     if !(FIRST_START..END_LABEL).contains(&label) {
         return Err(bad());
     }
-    Ok(Stamp { label, utc })
+    Ok(Stamp {
+        label,
+        utc,
+        is_date: !body.contains(['T', 't']),
+    })
 }
 
 impl Rrule {

@@ -16,6 +16,28 @@ fn all(text: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_date_without_a_time_stands_for_its_whole_day() {
+    let text = "DTSTART;TZID=Asia/Tokyo:20270104T080000\n\
+                RRULE:FREQ=DAILY;BYHOUR=8,20;UNTIL=20270106\n\
+                EXDATE;VALUE=DATE:20270105\n\
+                RDATE;VALUE=DATE:20270110";
+    let expected = [
+        "2027-01-03T23:00:00Z",
+        "2027-01-04T11:00:00Z",
+        "2027-01-05T23:00:00Z",
+        "2027-01-06T11:00:00Z",
+        "2027-01-09T23:00:00Z",
+    ];
+    assert_eq!(all(text), expected);
+    let before = rrule(text, None).unwrap().prev(at(expected[2]));
+    assert_eq!(before.unwrap().nominal, at(expected[1]));
+    let stored = crate::stored_rrule(text);
+    assert!(stored.contains("UNTIL=20270106T235959\n"), "{stored}");
+    assert_eq!(all(&stored), expected);
+    assert_eq!(crate::stored_rrule(&stored), stored);
+}
+
+#[test]
 fn extra_and_removed_dates_are_local_and_count_nothing() {
     assert_eq!(
         all("DTSTART;TZID=America/New_York:20260301T090000\n\
@@ -125,7 +147,6 @@ fn what_the_standard_forbids_is_refused() {
             "FREQ=DAILY;COUNT=2;UNTIL=20260101T000000Z",
             "exclude each other",
         ),
-        ("FREQ=DAILY;UNTIL=20260101", "UNTIL needs a time"),
         ("FREQ=DAILY;FREQ=DAILY", "given twice"),
         ("FREQ=DAILY;BYWEEKNO=1", "BYWEEKNO"),
         ("FREQ=MONTHLY;BYYEARDAY=1", "BYYEARDAY"),

@@ -62,8 +62,7 @@ impl Parts {
                 let n = number(name, value, 1, i64::try_from(COUNT_MAX).unwrap_or(1))?;
                 self.count = u64::try_from(n).ok();
             }
-            "UNTIL" if value.contains('T') => self.until = Some(stamp(value)?),
-            "UNTIL" => return Err(refuse("UNTIL needs a time as well: write 20261231T235959Z")),
+            "UNTIL" => self.until = Some(stamp(value)?),
             "BYSECOND" => self.seconds = list(name, value, 0, 59, false)?,
             "BYMINUTE" => self.minutes = list(name, value, 0, 59, false)?,
             "BYHOUR" => self.hours = list(name, value, 0, 23, false)?,
@@ -190,6 +189,7 @@ impl Parts {
             positions: self.positions,
             extra: Vec::new(),
             removed: Vec::new(),
+            removed_days: Vec::new(),
             text: self.text,
             days: DayFilter {
                 months: self.months,
@@ -212,7 +212,7 @@ impl Parts {
 /// The last label that UNTIL lets through.
 fn last_label(until: Stamp, zone: Option<&Zone>) -> i64 {
     let Some(zone) = zone.filter(|_| until.utc) else {
-        return until.label;
+        return until.label + if until.is_date { DAY - 1 } else { 0 };
     };
     let label = zone.label_at(until.label);
     // In the second pass of a repeated hour every label of the first pass is over.
