@@ -6,6 +6,7 @@ use crate::Api;
 use crate::actions::schedule_patch::{Patch, without_payload_text};
 use crate::actions::{Done, Purpose, ROUNDS};
 use crate::call::Call;
+use crate::convert::outdated::Outdated;
 use crate::convert::rule::RuleContext;
 use crate::convert::schedule::{Definition, definition};
 use crate::issues::{At, Issues};
@@ -199,8 +200,10 @@ impl Api {
             body.retry = body.retry.or(defaults.retry);
             body.timeouts = body.timeouts.or(defaults.timeouts);
         }
+        let stored = present.map(|(row, _)| &row.spec.template);
+        let outdated = Outdated::take(&mut body, stored);
         let found = definition(&mut issues, &At::Root, body, (tenant, id), context);
-        issues.finish_with(found)
+        issues.finish_with(found.map(|found| outdated.put_back(found)))
     }
 
     fn planned(

@@ -13,6 +13,7 @@ pub mod json;
 pub mod lease;
 pub mod notify;
 pub mod operation;
+pub(crate) mod outdated;
 pub mod policy;
 pub mod queue;
 pub mod rule;
