@@ -259,7 +259,7 @@ fn unknown(path: &str) -> String {
     let nearest = keys()
         .map(|k| {
             let own = k.path.rsplit('.').next().unwrap_or(k.path);
-            let distance = distance(k.path, path).min(distance(own, last));
+            let distance = strsim::levenshtein(k.path, path).min(strsim::levenshtein(own, last));
             (distance, k.path)
         })
         .min();
@@ -267,23 +267,4 @@ fn unknown(path: &str) -> String {
         Some((d, key)) if d <= 3 => format!("unknown key; did you mean `{key}`?"),
         _ => "unknown key; config/reference.toml lists all of them".into(),
     }
-}
-
-/// Letters to insert, remove or change between two short texts.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.chars().enumerate() {
-        let mut next = vec![i + 1];
-        for (j, cb) in b.iter().enumerate() {
-            let changed = row
-                .get(j)
-                .map_or(usize::MAX, |d| d + usize::from(ca != *cb));
-            let removed = row.get(j + 1).map_or(usize::MAX, |d| d + 1);
-            let added = next.last().map_or(usize::MAX, |d| d + 1);
-            next.push(changed.min(removed).min(added));
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or(usize::MAX)
 }
