@@ -9,7 +9,7 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 mod processes;
 #[path = "../jepsen/src/skip.rs"]
@@ -73,8 +73,12 @@ impl Node {
         }
     }
 
-    fn import(&self, source: &str, file: &str, text: &str) -> Value {
+    fn write(&self, file: &str, text: &str) {
         std::fs::write(self.directory.path().join(file), text).expect("a file");
+    }
+
+    fn import(&self, source: &str, file: &str, text: &str) -> Value {
+        self.write(file, text);
         self.ask(&format!(
             "import {source} {file} --origin o --apply --prune"
         ))
@@ -192,4 +196,82 @@ fn a_command_waits_for_a_worker_that_can_become_its_user() {
     let _of_all = node.spawn("worker -q default --run-payload-commands");
     assert!(ended(0, "succeeded").contains("daemon /usr b\\n"));
     assert!(ended(1, "dead_lettered").contains("this machine has no user"));
+}
+
+#[test]
+fn a_crontab_takes_over_the_schedules_of_an_import_without_origins() {
+    let node = Node::start();
+    for (id, queue, shell) in [
+        ("old-backup", "default", "/bin/backup"),
+        ("of-another-file", "default", "/bin/other"),
+        ("of-another-machine", "web2", "/bin/report"),
+    ] {
+        let old = json!({"kind": "command", "queue": queue, "labels": {"source": "crontab"},
+            "payload": {"shell": shell, "env": {}}, "rule": {"cron": "0 3 * * *", "time_zone": "UTC"}});
+        node.write("old.json", &old.to_string());
+        node.ask(&format!("schedule put {id} --file old.json"));
+    }
+    let crontab = "0 3 * * * /bin/backup\n0 3 * * * /bin/report\n";
+    let import = || node.import("crontab --time-zone UTC --user ann", "tab", crontab);
+    let first = import();
+    assert_eq!(of_jobs(&first, "/outcome"), ["updated", "created"]);
+    assert!(
+        first["jobs"][1]["notes"]
+            .to_string()
+            .contains("of-another-machine")
+    );
+    let second = import();
+    assert_eq!(of_jobs(&second, "/outcome"), ["unchanged", "unchanged"]);
+    assert_eq!(of_jobs(&second, "/schedule/schedule_id")[0], "old-backup");
+    assert_eq!(
+        node.ask("schedule list")["items"]
+            .as_array()
+            .expect("items")
+            .len(),
+        4
+    );
+}
+
+#[test]
+fn an_exported_payload_is_adopted_unchanged() {
+    let node = Node::start();
+    let long = "k".repeat(1_500);
+    let deep = (0..63).fold(json!(1), |inner, _| json!({"a": inner}));
+    let payload = json!({
+        "<<": {"a": 1}, &long: {&long: 1}, "list": [{&long: 1, "<<": 2}], "deep": deep,
+        "text": "\u{7f}\u{85}\u{2028}\u{feff}\u{ffff}", "": null,
+    });
+    node.write("payload.json", &format!("\u{feff}{payload}\r\n"));
+    node.ask("schedule put a --cron @daily --payload-file payload.json");
+    for line in ["export out", "adopt out -c all"] {
+        let status = node.command(line).status().expect("the binary starts");
+        assert!(status.success(), "{line}");
+    }
+    assert_eq!(node.ask("schedule get a")["payload"], payload);
+}
+
+#[test]
+fn holiday_files_and_audit_exports_are_read_as_windows_saves_them() {
+    let node = Node::start();
+    let save =
+        |file, text: &str| node.write(file, &format!("\u{feff}{text}\n\n").replace('\n', "\r\n"));
+    save(
+        "days.ics",
+        "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:20321224\nEND:VEVENT\nEND:VCALENDAR",
+    );
+    let calendar = node.ask("calendar put days --file days.ics --exclude 2032-12-31");
+    assert_eq!(
+        calendar["exclude_dates"],
+        json!(["2032-12-24", "2032-12-31"])
+    );
+    let export = node.command("audit export").stdout(Stdio::piped()).output();
+    save(
+        "audit.jsonl",
+        &String::from_utf8_lossy(&export.expect("the binary starts").stdout),
+    );
+    let report = node.ask("audit verify --file audit.jsonl");
+    assert!(
+        report["problems"] == json!([]) && report["records"] != 0,
+        "{report}"
+    );
 }

@@ -37,9 +37,14 @@ impl Body {
         let Some(path) = path else {
             return Ok(Self::default());
         };
-        let text = read_text(path)?;
-        serde_json::from_str(&text)
-            .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+        Self::from_json(path, &read_text(path)?)
+    }
+
+    /// From the text of the file at `path`.
+    pub(super) fn from_json(path: &Path, text: &str) -> Result<Self, Failure> {
+        serde_json::from_str(text).map_err(|error| {
+            Failure::usage(format!("{}: not a JSON object: {error}", path.display()))
+        })
     }
 
     /// Sets a field when there is a value.

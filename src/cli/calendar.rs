@@ -1,15 +1,19 @@
 //! `punctual calendar …`
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 
-use super::body::Body;
+use super::body::{self, Body};
 use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
+use crate::import::holidays;
+use punctual_base::rt::SystemClock;
+use punctual_base::text;
+use punctual_base::time::Clock;
 use punctual_client::{Client, Error};
 use punctual_wire::{Calendar, Move, Moves, Schedule};
 
@@ -18,7 +22,7 @@ use punctual_wire::{Calendar, Move, Moves, Schedule};
 pub(super) enum Verb {
     /// Create or replace a calendar. Schedules that use it are updated.
     Put {
-        /// Read the calendar from a JSON file. `-` is standard input. Flags add to it.
+        /// Read the days from an iCalendar (.ics) file, a list with one date on each line, or a JSON calendar. `-` is standard input. Flags add to it.
         #[arg(long, short, value_name = "FILE")]
         file: Option<PathBuf>,
         #[command(flatten)]
@@ -86,7 +90,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
     };
     match verb {
         Verb::Put { file, days } => {
-            let body = Body::from_file(file.as_deref())?;
+            let body = file.map(|path| read(&path, output)).transpose()?;
+            let body = body.unwrap_or_default();
             let base = serde_json::to_string(&body).and_then(|text| serde_json::from_str(&text));
             let base = base
                 .map_err(|why| Failure::usage(format!("--file is not a valid calendar: {why}")))?;
@@ -141,6 +146,29 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         }
     }
     Ok(Code::Ok)
+}
+
+/// Reads a calendar in JSON, an iCalendar file or a list of dates.
+fn read(path: &Path, output: &Output) -> Result<Body, Failure> {
+    let wrong = |why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let bytes = body::read_bytes(path)?;
+    let bytes = text::to_utf8(&bytes).map_err(|why| wrong(why.to_string()))?;
+    // Only the dates of a holiday file matter, so its names may be in any encoding.
+    let lossy = String::from_utf8_lossy(&bytes);
+    let lossy = lossy.trim_start_matches(text::MARK).replace("\r\n", "\n");
+    if lossy.trim_start().starts_with('{') {
+        let json = text::decode(&bytes).map_err(|why| wrong(why.to_string()))?;
+        return Body::from_json(path, &json);
+    }
+    let found = holidays::read(&lossy, SystemClock.wall()).map_err(wrong)?;
+    for note in &found.notes {
+        output.note(&format!("{}: {note}", path.display()));
+    }
+    let mut body = Body::default();
+    body.set("exclude_rules", Some(found.exclude_rules));
+    body.set("exclude_dates", Some(found.exclude_dates));
+    body.set("include_dates", Some(found.include_dates));
+    Ok(body)
 }
 
 /// Writes `base` with the flags added. `body` brings what the server should judge: fields of a file that are not known here.

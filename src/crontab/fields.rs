@@ -164,14 +164,14 @@ fn alias(word: &str, rest: &str) -> Result<String, String> {
                      leave it to the machine's init system"
             .into(),
         known if ALIASES.contains(&known) => {
-            format!("cron knows @{known} in small letters only and refuses @{word}; write @{known}")
+            format!("cron knows @{known} in lower case only and refuses @{word}; write @{known}")
         }
         "every_minute" => "@every_minute is FreeBSD's; write * * * * *".into(),
         "every_second" => {
             "@every_second is FreeBSD's; put a schedule with \"every\": \"1s\"".into()
         }
         "every" => format!(
-            "@every is of schedulers written in Go, and no time of day; put a schedule with \"every\": {value:?}"
+            "@every is an interval used by Go schedulers, not a time of day; create a schedule with \"every\": {value:?}"
         ),
         other if !other.is_empty() && other.bytes().all(|b| b.is_ascii_digit()) => format!(
             "@{other} is FreeBSD's: so many seconds after the last run ended; put a schedule with \"after_end\": \
@@ -313,7 +313,7 @@ impl Field {
             return step.to_owned();
         }
         time.notes.push(format!(
-            "{}: {item:?} is not every {step}: cron starts again with each round of the field, so only the first value is left",
+            "{}: {item:?} is not every {step}: the step restarts at the beginning of the field, so only the first value matches",
             self.name
         ));
         self.size.to_string()

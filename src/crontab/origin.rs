@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Job;
+use super::{Dialect, Flavour, Job, fields};
 
 /// Longest part of an id that comes from the command.
 const SLUG_MAX: usize = 40;
@@ -39,9 +39,34 @@ impl Known {
             text("stdin"),
         )
     }
+
+    /// See [`Job::loose_command`].
+    pub(crate) fn loose_command(&self) -> String {
+        let (_, command, stdin) = self.work();
+        loose(command.strip_prefix("-n ").unwrap_or(command), stdin)
+    }
+
+    /// Whether its time and user are those of the job, for a schedule that has them as the line was written.
+    pub(crate) fn is_line_of(&self, job: &Job, flavour: Flavour) -> bool {
+        let line = format!("{} command", self.cron);
+        let time = fields::split(&line, Dialect::Unix, flavour);
+        let (user, ..) = self.work();
+        time.is_ok_and(|(time, _)| time.cron == job.cron)
+            && user.is_none_or(|user| Some(user) == job.user.as_deref())
+    }
+}
+
+fn loose(command: &str, stdin: Option<&str>) -> String {
+    let stdin = stdin.unwrap_or_default();
+    format!("{}\0{}", command.trim(), stdin.trim()).replace('\\', "")
 }
 
 impl Job {
+    /// The command and its input without backslashes, which versions of the importer have read differently.
+    pub(crate) fn loose_command(&self) -> String {
+        loose(&self.command, self.stdin.as_deref())
+    }
+
     fn work(&self) -> Work<'_> {
         (self.user.as_deref(), &self.command, self.stdin.as_deref())
     }

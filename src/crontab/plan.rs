@@ -41,14 +41,15 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
     }
     if marked {
         reader
-            .note("the file begins with a byte order mark, on which cron stumbles; it was removed");
+            .note("the file begins with a byte order mark, which cron cannot read; it was removed");
     }
     if body.split(|b| *b == b'\n').any(|l| l.ends_with(b"\r")) {
         reader.note("lines end with a carriage return, which cron would pass on; it was removed");
     }
     if !body.is_empty() && !body.ends_with(b"\n") {
-        reader
-            .note("the last line has no line end; cron would ignore or refuse it, here it counts");
+        reader.note(
+            "the last line has no line end; cron would ignore or reject it, but it is imported",
+        );
     }
     reader.plan
 }
@@ -192,10 +193,10 @@ impl<'a> Reader<'a> {
                 "MAILTO sends nothing unless the worker has --mail-with; the end of a command's output is kept with the attempt",
             ),
             "SHELL" if !value.starts_with('/') || value.contains(BLANKS) => self.note(
-                "SHELL= is no path of a program alone, so that cron can start none of the commands below it",
+                "SHELL= is not just the path of a program, so cron cannot start any of the commands below it",
             ),
             "TZ" => self.note(
-                "TZ= counts for the commands alone, as under cron; --time-zone, or CRON_TZ= under cronie, moves the times",
+                "TZ= only sets the environment of the commands, as under cron; to change when they run, use --time-zone, or CRON_TZ= under cronie",
             ),
             "CRON_TZ" if is_debian => {
                 self.note("Debian's cron hands CRON_TZ= to the commands; it moves no times");
@@ -208,7 +209,7 @@ impl<'a> Reader<'a> {
                 let minutes = value.parse::<u32>().ok();
                 if minutes.is_none_or(|m| m > RANDOM_DELAY_MAX) {
                     return Err(format!(
-                        "{value:?} is no number of minutes from 0 to {RANDOM_DELAY_MAX}"
+                        "{value:?} is not a number of minutes from 0 to {RANDOM_DELAY_MAX}"
                     ));
                 }
                 self.note("RANDOM_DELAY= became the jitter of the rules below it");
@@ -216,7 +217,7 @@ impl<'a> Reader<'a> {
             _ => {}
         }
         if value.contains('$') && name != "MAILTO" {
-            self.note("settings are taken as they stand: cron expands no $NAME in them either");
+            self.note("$NAME in a setting is not expanded, as under cron");
         }
         Ok(())
     }
@@ -250,7 +251,7 @@ impl<'a> Reader<'a> {
         (self.check)(&time.cron, &time_zone)?;
         if let Some(item) = time.strange {
             return Err(format!(
-                "{item:?} is the notation of other schedulers, which cron refuses or reads half; `punctual schedule put` \
+                "{item:?} is the notation of other schedulers, which cron rejects or misreads; `punctual schedule put` \
                  takes it, if that is what is meant"
             ));
         }
@@ -267,7 +268,7 @@ impl<'a> Reader<'a> {
         }
         if command.starts_with('@') {
             return Err(format!(
-                "{:?} stands where the command should; macOS knows such words, other crons do not: remove it",
+                "{:?} comes where the command is expected; only the cron of macOS supports such words: remove it",
                 split_word(&command).0
             ));
         }
@@ -340,7 +341,7 @@ impl<'a> Reader<'a> {
         }
         if word == "-n" && self.plan.flavour == Flavour::Cronie {
             notes.push(
-                "-n (mail only when the command fails) counts when the worker has --mail-with"
+                "-n (mail only when the command fails) takes effect only when the worker has --mail-with"
                     .into(),
             );
             return Ok((true, command));

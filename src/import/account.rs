@@ -104,7 +104,7 @@ impl<'a> Account<'a> {
     /// Takes or refuses what stands in these lines.
     pub(super) fn settle(&mut self, lines: Lines, mut draft: Draft) {
         if draft.objections.is_empty() {
-            self.complete(&mut draft);
+            self.complete(&lines, &mut draft);
         }
         if !draft.objections.is_empty() {
             self.mark(lines, Fate::Refused);
@@ -130,7 +130,7 @@ impl<'a> Account<'a> {
         self.reading.left_out.append(&mut draft.left_out);
     }
 
-    fn complete(&mut self, draft: &mut Draft) {
+    fn complete(&mut self, lines: &Lines, draft: &mut Draft) {
         let Context {
             origin,
             queue,
@@ -140,7 +140,8 @@ impl<'a> Account<'a> {
         } = self.context;
         let source = self.format.label();
         let id = schedule_id(&draft.name, &[origin, source, &draft.scope, &draft.name]);
-        for (n, entry) in (1..).zip(&mut draft.entries) {
+        let mut never = None;
+        for (n, mut entry) in (1..).zip(std::mem::take(&mut draft.entries)) {
             let id = if n == 1 {
                 id.clone()
             } else {
@@ -149,15 +150,27 @@ impl<'a> Account<'a> {
             entry.schedule["schedule_id"] = json!(id);
             entry.schedule["queue"] = json!(queue);
             entry.schedule["labels"] = json!({SOURCE_LABEL.0: source, ORIGIN_LABEL: origin});
-            if let Err(reason) = entry.compile(zones, now) {
-                draft.objections.push((entry.line, reason));
-            } else if !self.names.insert(id) {
-                let name = &draft.name;
-                let reason = format!(
-                    "{name:?} is there twice; remove one, or import each with an --origin of its own"
-                );
-                draft.objections.push((entry.line, reason));
+            let (name, line) = (&draft.name, entry.line);
+            match entry.check(zones, now).map(|rule| rule.next(now)) {
+                Err((false, reason)) => draft.objections.push((line, reason)),
+                Err((true, _)) | Ok(None) => {
+                    let reason =
+                        format!("{name}: this rule has no future time, so it would never run");
+                    draft.leave_out(line..=line, reason.clone());
+                    never = Some(reason);
+                }
+                Ok(Some(_)) if self.names.insert(id) => draft.entries.push(entry),
+                Ok(Some(_)) => {
+                    let reason = format!(
+                        "{name:?} is defined twice; remove one, or import each with its own --origin"
+                    );
+                    draft.objections.push((line, reason));
+                }
             }
+        }
+        if let Some(reason) = never.filter(|_| draft.entries.is_empty()) {
+            draft.left_out.clear();
+            draft.leave_out(lines.clone(), reason);
         }
     }
 
@@ -170,7 +183,7 @@ impl<'a> Account<'a> {
                 // What stands between documents, and between the items of a list.
                 None if said.chars().all(|c| " \t-.,[]{}".contains(c)) => Fate::Ignored,
                 None => {
-                    let reason = "belongs to nothing that was read; remove it".to_owned();
+                    let reason = "is not part of any object in the file; remove it".to_owned();
                     self.reading
                         .refusals
                         .push(Refusal::new(number, text, reason));

@@ -5,6 +5,7 @@
 use serde_json::{Value, json};
 
 use super::account::{Account, Draft};
+use super::field::{self, Bounds};
 use super::tree::Node;
 use super::{Context, Entry, Objection};
 use punctual_base::time::Timestamp;
@@ -23,7 +24,7 @@ pub(super) fn object(node: &Node, account: &mut Account<'_>) {
     let mut draft = Draft::default();
     let done = schedule(node, account.context, &mut draft);
     draft.keep(done);
-    account.note("a worker of yours calls the targets: the kind is eventbridge-target, the payload the Target (docs/guides/migrate-from-others.md)");
+    account.note("you need a worker that calls the targets: it gets executions of kind eventbridge-target with the Target as payload (docs/guides/migrate-from-others.md)");
     account.settle(node.lines(), draft);
 }
 
@@ -49,7 +50,7 @@ fn schedule(node: &Node, context: Context<'_>, draft: &mut Draft) -> Result<(), 
     match end.filter(|end| *end < context.now) {
         Some(end) => {
             draft.left_out.clear();
-            draft.leave_out(node.lines(), format!("{} is over since {end}", draft.name));
+            draft.leave_out(node.lines(), format!("{} ended at {end}", draft.name));
         }
         None => draft.entries.push(entry),
     }
@@ -81,7 +82,7 @@ fn rule(
                 .replace("THU", "")
                 .contains(['@', '=', 'H', '(']) =>
         {
-            json!({"cron": cron, "dialect": "eventbridge", "dst_gap": "skip"})
+            json!({"cron": expression_in(zone, cron), "dialect": "eventbridge", "dst_gap": "skip"})
         }
         Some(("rate", rate)) => {
             let every = every(rate).ok_or_else(|| {
@@ -107,7 +108,7 @@ fn rule(
             {
                 draft.leave_out(
                     date.lines(),
-                    format!("{}: EventBridge ignores it beside at()", date.name),
+                    format!("{}: EventBridge ignores it for at() schedules", date.name),
                 );
             }
             entry.schedule["rule"] = json!({"at": at, "time_zone": zone});
@@ -126,6 +127,39 @@ fn rule(
     rule["end_at"] = json!(end);
     entry.schedule["rule"] = rule;
     Ok(end.map(|end| end.0))
+}
+
+/// An expression that the calendar reads as EventBridge reads `cron`.
+fn expression_in(zone: &str, cron: &str) -> String {
+    const BOUNDS: [Bounds; 5] = [(0, 59), (0, 23), (1, 31), (1, 12), (1, 7)];
+    let fields = cron.split_whitespace().enumerate().map(|(place, text)| {
+        let Some(&(min, max)) = BOUNDS.get(place) else {
+            return text.to_owned();
+        };
+        let items = text.split(',').map(|item| match item.strip_prefix('*') {
+            // With `*` as minute or hour, a rule fires in both passes of a repeated hour. EventBridge fires in the first.
+            Some(step) if place < 2 && zone != "UTC" => format!("{min}-{max}{step}"),
+            _ => unwrapped(item, (min, max)).unwrap_or_else(|| item.to_owned()),
+        });
+        items.collect::<Vec<_>>().join(",")
+    });
+    fields.collect::<Vec<_>>().join(" ")
+}
+
+/// A range that runs past the end of its field, such as the hours `20-2`, as ranges that do not.
+fn unwrapped(item: &str, (min, max): Bounds) -> Option<String> {
+    let (range, step) = item.split_once('/').unwrap_or((item, "1"));
+    let (first, last) = range.split_once('-')?;
+    let (first, last) = (field::number(first)?, field::number(last)?);
+    let step = field::number(step).filter(|step| *step > 0)?;
+    if !(min <= last && last < first && first <= max) {
+        return None;
+    }
+    let values = (first..=max).chain(min..=last).step_by(step.into());
+    let (high, low): (field::Values, _) = values.partition(|value| *value >= first);
+    let parts = [high, low].into_iter().filter(|part| !part.is_empty());
+    let parts: Vec<_> = parts.map(|part| field::write(&part, None)).collect();
+    Some(parts.join(","))
 }
 
 fn every(rate: &str) -> Option<String> {
@@ -191,11 +225,11 @@ fn setting(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Ob
         }
         "KmsKeyArn" => draft.leave_out(
             member.lines(),
-            "KmsKeyArn: payloads are not encrypted with a key of yours",
+            "KmsKeyArn: payloads are not encrypted with your KMS key",
         ),
         name @ ("ClientToken" | "ResponseMetadata") => draft.leave_out(
             member.lines(),
-            format!("{name}: of the call, not of the schedule"),
+            format!("{name}: describes the API request, not the schedule"),
         ),
         _ => return Err(member.unknown()),
     }

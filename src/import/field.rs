@@ -1,6 +1,6 @@
 //! A field of a cron expression, written from the values that it holds.
 //!
-//! Callers: `on_calendar`, `kubernetes`. They read their own notation into values, so none of its quirks reaches the calendar.
+//! Callers: `on_calendar`, `kubernetes`, `eventbridge`. They read their own notation into values, so none of its quirks reaches the calendar.
 
 use std::collections::BTreeSet;
 

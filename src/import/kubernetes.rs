@@ -38,11 +38,11 @@ pub(super) fn object(node: &Node, account: &mut Account<'_>) {
         Some("CronJob") => {
             let done = cron_job(node, account.context.time_zone, &mut draft);
             draft.keep(done);
-            account.note("a worker of yours creates the Jobs: the kind is kubernetes-job, the payload the Job (docs/guides/migrate-from-others.md)");
+            account.note("you need a worker that creates the Jobs: it gets executions of kind kubernetes-job with the Job as payload (docs/guides/migrate-from-others.md)");
         }
         Some(kind) if !has_times => draft.leave_out(
             node.lines(),
-            format!("{kind} is no CronJob; it stays with Kubernetes"),
+            format!("{kind} is not a CronJob; it stays with Kubernetes"),
         ),
         _ => draft.objections.push(node.objection(
             "is not of kind CronJob; import what `kubectl get cronjobs -o yaml` prints",
@@ -62,7 +62,7 @@ fn cron_job(node: &Node, zone: &str, draft: &mut Draft) -> Result<(), Objection>
             "apiVersion" | "kind" | "metadata" | "spec" => {}
             "status" => draft.leave_out(
                 member.lines(),
-                "status: past and running Jobs are not brought",
+                "status: past and running Jobs are not imported",
             ),
             _ => draft.objections.push(member.unknown()),
         }
@@ -111,7 +111,7 @@ fn metadata(node: &Node, draft: &mut Draft) -> Result<(), Objection> {
             | "selfLink" | "generateName") => {
                 draft.leave_out(
                     member.lines(),
-                    format!("{name}: of the CronJob itself, not of its Jobs"),
+                    format!("{name}: applies to the CronJob itself, not to its Jobs"),
                 );
             }
             _ => draft.objections.push(member.unknown()),
@@ -139,7 +139,7 @@ fn policy(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obj
         "suspend" => entry.paused = member.json().as_bool().ok_or_else(|| member.objection("must be true or false"))?,
         name @ ("successfulJobsHistoryLimit" | "failedJobsHistoryLimit") => draft.leave_out(
             member.lines(),
-            format!("{name}: history is kept by age, the queue's retention; ttlSecondsAfterFinished removes old Jobs"),
+            format!("{name}: history is kept for the queue's retention period, not by count; ttlSecondsAfterFinished removes old Jobs"),
         ),
         _ => return Err(member.unknown()),
     }
@@ -211,12 +211,13 @@ fn rule(text: &str, zone: &str) -> Result<Value, String> {
         json!({"cron": text, "time_zone": zone, "dst_gap": "skip", "dst_overlap": "both"});
     if text.contains("TZ=") {
         return Err(
-            "names a zone, which Kubernetes no longer takes there; move it to timeZone".into(),
+            "includes a time zone, which Kubernetes no longer accepts in the schedule; move it to timeZone".into(),
         );
     }
     if text.starts_with("@every") {
         return Err(
-            "counts from the last run; write five fields, or put a schedule with \"every\"".into(),
+            "counts from the last run; write five fields, or create a schedule with \"every\""
+                .into(),
         );
     }
     if text

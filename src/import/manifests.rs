@@ -7,7 +7,9 @@ use serde_json::Value;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::tree::{self, Node, Shape};
+use super::tree::{self, Dialect, Node, Shape};
+
+pub use super::tree::{AliasBudget, quote};
 
 /// Line and column, both from 1.
 pub type Place = (usize, usize);
@@ -43,25 +45,28 @@ impl Document {
 /// # Errors
 /// The first mistake of syntax.
 pub fn read(text: &str, is_toml: bool) -> Result<Vec<Document>, (Place, String)> {
+    read_within(text, is_toml, &mut AliasBudget::default())
+}
+
+/// Like [`read`], for one of several files that share a limit on what their aliases expand to.
+///
+/// # Errors
+/// The first syntax error, or the limit is reached.
+pub fn read_within(
+    text: &str,
+    is_toml: bool,
+    budget: &mut AliasBudget,
+) -> Result<Vec<Document>, (Place, String)> {
     let text = text.trim_start_matches(punctual_base::text::MARK);
     let documents = match is_toml {
         true => Toml::read(text)?,
-        false => tree::documents(text, plain)?,
+        false => tree::parse(text, Dialect::Manifest, budget)?.documents,
     };
     let manifests = documents.into_iter().flat_map(|node| match node.shape {
         Shape::List | Shape::Scalar(Value::Null) => node.children,
         _ => vec![node],
     });
     Ok(manifests.map(Document).collect())
-}
-
-fn plain(text: &str) -> Value {
-    match text {
-        "" | "~" | "null" | "Null" | "NULL" => Value::Null,
-        "true" | "True" | "TRUE" => true.into(),
-        "false" | "False" | "FALSE" => false.into(),
-        _ => text.parse().map_or_else(|_| text.into(), Value::Number),
-    }
 }
 
 struct Toml<'a> {

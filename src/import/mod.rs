@@ -24,6 +24,7 @@ use punctual_calendar::{Compiled, ZoneData};
 mod account;
 mod eventbridge;
 mod field;
+pub mod holidays;
 mod kubernetes;
 pub mod manifests;
 mod on_calendar;
@@ -31,6 +32,7 @@ mod systemd;
 mod tree;
 
 use account::Account;
+use tree::Dialect;
 
 /// The schedulers, other than cron, whose files are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,8 +150,12 @@ pub fn read(
     match (undecoded.or_else(|| not_text(body)), format) {
         (Some(objection), _) => account.refuse_file(objection),
         (None, Format::Systemd) => systemd::read(&text, &mut account),
-        (None, Format::Kubernetes) => tree::read(&text, &mut account, kubernetes::object),
-        (None, Format::Eventbridge) => tree::read(&text, &mut account, eventbridge::object),
+        (None, Format::Kubernetes) => {
+            tree::read(&text, Dialect::Kubectl, &mut account, kubernetes::object)
+        }
+        (None, Format::Eventbridge) => {
+            tree::read(&text, Dialect::Aws, &mut account, eventbridge::object)
+        }
     }
     account.close()
 }
@@ -217,8 +223,14 @@ impl Entry {
     /// # Errors
     /// What the API would refuse the schedule for.
     pub fn compile(&self, zones: &ZoneData, now: Timestamp) -> Result<Compiled, String> {
-        let wire = serde_json::from_str(&self.schedule.to_string()).map_err(|e| e.to_string())?;
-        let id = ScheduleId::new(self.id()).map_err(|e| e.to_string())?;
+        self.check(zones, now).map_err(|(_, reason)| reason)
+    }
+
+    /// An error also says whether the only fault is that the rule never fires.
+    fn check(&self, zones: &ZoneData, now: Timestamp) -> Result<Compiled, (bool, String)> {
+        let wire = serde_json::from_str(&self.schedule.to_string());
+        let wire = wire.map_err(|e| (false, e.to_string()))?;
+        let id = ScheduleId::new(self.id()).map_err(|e| (false, e.to_string()))?;
         let context = RuleContext {
             calendars: &|_| None,
             zones,
@@ -242,7 +254,11 @@ impl Entry {
                     .errors
                     .iter()
                     .map(|e| format!("{}: {}", e.pointer, e.detail));
-                details.collect::<Vec<_>>().join("; ")
+                let never = error
+                    .errors
+                    .iter()
+                    .all(|e| e.code == "no_future_occurrence");
+                (never, details.collect::<Vec<_>>().join("; "))
             })
     }
 }

@@ -35,7 +35,7 @@ fn shorthand(word: &str) -> Option<&'static str> {
 pub(super) fn rule(text: &str, zone: &str) -> Result<Value, String> {
     if text.starts_with('@') {
         return Err(
-            "a Unix time is no cron rule; write the date, or use `punctual schedule put --at`"
+            "a Unix timestamp cannot be a cron rule; write the date, or use `punctual schedule put --at`"
                 .into(),
         );
     }
@@ -53,7 +53,7 @@ pub(super) fn rule(text: &str, zone: &str) -> Result<Value, String> {
     let [hour, minute, second] = time(words.next().unwrap_or("0:0"))?;
     if let Some(word) = words.next() {
         return Err(format!(
-            "{word:?} stands behind the time; write weekdays, date, time and zone in this order"
+            "{word:?} comes after the time; write weekdays, date, time and zone in this order"
         ));
     }
     let five = format!("{minute} {hour} {day} {month} {weekday}");
@@ -87,7 +87,7 @@ fn weekdays(text: &str) -> Result<String, String> {
             .zip(day(last))
             .and_then(|(a, b)| field::range(a, b, 1, (1, 7)));
         all.extend(
-            days.ok_or_else(|| format!("{item:?} is no weekday and no range within Mon..Sun"))?,
+            days.ok_or_else(|| format!("{item:?} is not a weekday or a range within Mon..Sun"))?,
         );
     }
     Ok(field::write(
@@ -140,7 +140,7 @@ fn from_the_end(text: &str) -> Result<String, String> {
 
 fn time(text: &str) -> Result<[String; 3], String> {
     let Some((hour, rest)) = text.split_once(':') else {
-        return Err(format!("{text:?} is no time; write 03:00"));
+        return Err(format!("{text:?} is not a time; write 03:00"));
     };
     let (minute, second) = rest.split_once(':').unwrap_or((rest, "0"));
     if second.replace("..", "").contains('.') {
@@ -163,7 +163,7 @@ fn values(name: &str, text: &str, bounds: Bounds) -> Result<Values, String> {
     let mut all = Values::new();
     for text in text.split(',') {
         all.extend(item(text, bounds).ok_or_else(|| {
-            format!("{name}: {text:?} is no value, range ({min}..{max}) or step ({min}/2) within {min} to {max}")
+            format!("{name}: {text:?} is not a value, range ({min}..{max}) or step ({min}/2) within {min} to {max}")
         })?);
     }
     Ok(all)

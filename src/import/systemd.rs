@@ -3,6 +3,8 @@
 //! Callers: `import`. The service stays with systemd, so its user, sandbox, dependencies and journal stay what they are, and
 //! its file is not read. In the output of `systemctl cat` a comment with a path begins each unit; its drop-ins follow it.
 
+mod units;
+
 use serde_json::{Value, json};
 
 use super::account::{Account, Draft, Lines};
@@ -11,6 +13,7 @@ use crate::crontab::KIND;
 use punctual_base::time::Millis;
 use punctual_client::worker::process::USER_LABEL;
 use punctual_wire::Span;
+use units::Unit;
 
 /// Settings that make a timer elapse; an empty one takes back all before it.
 const TRIGGERS: [&str; 6] = [
@@ -22,7 +25,7 @@ const TRIGGERS: [&str; 6] = [
     "OnUnitInactiveSec",
 ];
 /// Settings of `[Unit]` that change no time of a timer that is active.
-const OF_THE_UNIT: [&str; 10] = [
+const OF_THE_UNIT: [&str; 21] = [
     "Documentation",
     "After",
     "Before",
@@ -33,6 +36,17 @@ const OF_THE_UNIT: [&str; 10] = [
     "RefuseManualStart",
     "RefuseManualStop",
     "RequiresMountsFor",
+    "WantsMountsFor",
+    "SourcePath",
+    "OnFailure",
+    "OnFailureJobMode",
+    "IgnoreOnIsolate",
+    "AllowIsolate",
+    "CollectMode",
+    "JobTimeoutSec",
+    "StartLimitInterval",
+    "StartLimitIntervalSec",
+    "StartLimitBurst",
 ];
 
 #[derive(Default)]
@@ -50,28 +64,39 @@ struct Timer<'a> {
 }
 
 pub(super) fn read(text: &str, account: &mut Account<'_>) {
-    let path = account.context.path.filter(|p| p.ends_with(".timer"));
+    for unit in units::split(text, account.context.path) {
+        match unit.is_other() {
+            true => leave_out(&unit, account),
+            false => read_timer(&unit, account),
+        }
+    }
+}
+
+fn leave_out(unit: &Unit<'_>, account: &mut Account<'_>) {
+    if let (Some((first, _)), Some((last, _))) = (unit.lines.first(), unit.lines.last()) {
+        let (mut draft, path) = (Draft::default(), unit.path.unwrap_or_default());
+        let reason = format!("{path} is not a timer; it stays with systemd");
+        draft.leave_out(*first..=*last, reason);
+        account.settle(*first..=*last, draft);
+    }
+}
+
+fn read_timer(unit: &Unit<'_>, account: &mut Account<'_>) {
     let mut timer = Timer {
-        path,
+        path: unit.path,
         ..Timer::default()
     };
+    if let Some((line, _)) = unit.lines.first().filter(|_| unit.is_ambiguous) {
+        let reason = "may begin another timer, or be a comment in the drop-in above it; import each timer by itself";
+        timer.draft.objections.push((*line, reason.into()));
+    }
     let mut open: Option<(usize, String)> = None;
     // The empty line ends a last line that is continued.
-    for (number, raw) in (1..).zip(text.lines().chain([""])) {
+    let end = unit.lines.last().map(|(number, _)| (*number, ""));
+    for (number, raw) in unit.lines.iter().copied().chain(end) {
         let line = raw.trim_ascii();
         if line.starts_with(['#', ';']) {
             account.mark(number..=number, Fate::Ignored);
-            let heading = line
-                .strip_prefix("# ")
-                .filter(|p| p.starts_with('/') && p.ends_with(".timer"));
-            // A file's own name counts, whatever its comments say.
-            if heading.is_some() && path.is_none() {
-                timer.settle(account);
-                timer = Timer {
-                    path: heading,
-                    ..Timer::default()
-                };
-            }
             continue;
         }
         let (first, mut whole) = open.take().unwrap_or((number, String::new()));
@@ -94,19 +119,33 @@ impl Timer<'_> {
             name.clone_into(&mut self.section);
             return match name {
                 "Unit" | "Timer" | "Install" => Ok(()),
+                _ if name.starts_with("X-") => {
+                    let reason = format!("{text}: systemd ignores sections that begin with X-");
+                    self.draft.leave_out(lines, reason);
+                    Ok(())
+                }
                 _ => Err(format!(
                     "{text} is no section of a timer; import the .timer file, its service stays with systemd"
                 )),
             };
         }
+        if self.section.starts_with("X-") || text.starts_with("X-") {
+            let name = text.split('=').next().unwrap_or(text).trim_ascii();
+            let reason = format!("{name}: systemd ignores keys and sections that begin with X-");
+            self.draft.leave_out(lines, reason);
+            return Ok(());
+        }
         let Some((key, value)) = text.split_once('=') else {
             return Err("is neither [Section] nor Name=value; correct or remove it".into());
         };
-        let (key, value) = (key.trim_ascii(), value.trim_ascii());
+        self.assignment(lines, key.trim_ascii(), value.trim_ascii())
+    }
+
+    fn assignment(&mut self, lines: Lines, key: &str, value: &str) -> Result<(), String> {
         match self.section.as_str() {
             "" => {
                 return Err(
-                    "stands before every section, where systemd ignores it; move or remove it"
+                    "comes before the first section, so systemd ignores it; move or remove it"
                         .into(),
                 );
             }
@@ -128,18 +167,25 @@ impl Timer<'_> {
                     .any(|k| key.starts_with(k)) =>
             {
                 return Err(format!(
-                    "{key}= decides whether the timer is active, and has no counterpart; move it to the service"
+                    "{key}= decides whether the timer is active, which Punctual does not support; move it to the service"
                 ));
             }
             "Install"
-                if ["WantedBy", "RequiredBy", "Also", "Alias", "DefaultInstance"]
-                    .contains(&key) =>
+                if [
+                    "WantedBy",
+                    "RequiredBy",
+                    "UpheldBy",
+                    "Also",
+                    "Alias",
+                    "DefaultInstance",
+                ]
+                .contains(&key) =>
             {
                 self.draft.leave_out(lines, format!("{key}= is about enabling the timer; a schedule is active until it is paused"));
             }
             "Unit" | "Install" => {
                 return Err(format!(
-                    "{key}= has no counterpart in this section; move or remove it"
+                    "{key}= is not supported in this section; move or remove it"
                 ));
             }
             // The section is refused already.
@@ -156,11 +202,9 @@ impl Timer<'_> {
         match key {
             "Persistent" => self.persistent = boolean(value)?,
             "RandomizedDelaySec" => self.jitter = span(value)?,
-            "Unit" if self.unit.is_some() => instead("systemd goes by the first one"),
+            "Unit" if self.unit.is_some() => instead("systemd uses only the first one"),
             "Unit" => self.unit = Some(value.to_owned()),
-            "AccuracySec" => {
-                span(value).map(|_| instead("runs start at the beginning of this window"))?
-            }
+            "AccuracySec" => instead("runs start at the beginning of this window"),
             "RemainAfterElapse" => instead("a completed schedule stays for on_completed.keep_for"),
             "FixedRandomDelay" if boolean(value)? => {
                 instead("the delay is within the same window, but differs from run to run")
@@ -177,7 +221,7 @@ impl Timer<'_> {
                 for (earlier, name, _) in self.triggers.drain(..) {
                     self.draft.leave_out(
                         earlier,
-                        format!("{name}= is taken back by line {}", lines.start()),
+                        format!("{name}= is reset by line {}", lines.start()),
                     );
                 }
             }
@@ -253,7 +297,7 @@ impl Timer<'_> {
             || !(is_service || unit.ends_with(".target"))
         {
             return Err(format!(
-                "{unit:?} is not the whole name of a service or target; write it out in Unit="
+                "{unit:?} is not the full name of a service or target; write the full name in Unit="
             ));
         }
         // A target never ends.
@@ -264,7 +308,7 @@ impl Timer<'_> {
                 "XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user {start}"
             )),
             None if self.path.is_some_and(|p| p.contains("/systemd/user/")) => {
-                Err("is a user's timer; say whose with --user".into())
+                Err("is a user's timer; name the user with --user".into())
             }
             None => Ok(format!("systemctl {start}")),
         }
@@ -293,9 +337,9 @@ impl Timer<'_> {
 fn trigger(line: usize, key: &str, value: &str, zone: &str) -> Result<Value, Objection> {
     let rule = match key {
         "OnCalendar" => on_calendar::rule(value, zone),
-        "OnUnitActiveSec" => Err("counts from the last start of the service; write OnCalendar=, or put a schedule with \"every\"".into()),
-        "OnUnitInactiveSec" => Err("counts from the last end of the service; write OnCalendar=, or put a schedule with \"after_end\"".into()),
-        _ => Err("counts from a start on one machine, which a cluster does not see; leave it in a timer of its own".into()),
+        "OnUnitActiveSec" => Err("counts from the last start of the service; write OnCalendar=, or create a schedule with \"every\"".into()),
+        "OnUnitInactiveSec" => Err("counts from the last end of the service; write OnCalendar=, or create a schedule with \"after_end\"".into()),
+        _ => Err("counts from a boot or activation on one machine, which Punctual cannot observe; keep it in a separate systemd timer".into()),
     };
     rule.map_err(|why| (line, format!("{key}=: {why}")))
 }
@@ -312,36 +356,36 @@ fn boolean(text: &str) -> Result<bool, String> {
 
 /// A time span in systemd's units; without one, seconds.
 fn span(text: &str) -> Result<Millis, String> {
-    let wrong =
-        || format!("{text:?} is no time span of whole numbers; write 90, 15min or 1h 30min");
+    let wrong = || format!("{text:?} is not a time span; write 90, 15min, 1.5h or 1h 30min");
+    let is_number = |c: char| c.is_ascii_digit() || c == '.';
     let (mut rest, mut micros) = (text, 0_u64);
     loop {
-        let (digits, after) = rest.split_at(
-            rest.find(|c: char| !c.is_ascii_digit())
-                .unwrap_or(rest.len()),
-        );
-        let (unit, after) = after.split_at(
-            after
-                .find(|c: char| c.is_ascii_digit())
-                .unwrap_or(after.len()),
-        );
+        let (number, after) = rest.split_at(rest.find(|c| !is_number(c)).unwrap_or(rest.len()));
+        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
         let each: u64 = match unit.trim_ascii() {
-            "us" | "usec" => 1,
+            "us" | "usec" | "\u{b5}s" | "\u{3bc}s" => 1,
             "ms" | "msec" => 1_000,
             "" | "s" | "sec" | "second" | "seconds" => 1_000_000,
             "m" | "min" | "minute" | "minutes" => 60_000_000,
             "h" | "hr" | "hour" | "hours" => 3_600_000_000,
             "d" | "day" | "days" => 86_400_000_000,
             "w" | "week" | "weeks" => 604_800_000_000,
+            "M" | "month" | "months" => 2_629_800_000_000,
+            "y" | "year" | "years" => 31_557_600_000_000,
             _ => return Err(wrong()),
         };
-        let sum = digits
-            .parse()
-            .ok()
-            .and_then(|n| each.checked_mul(n)?.checked_add(micros));
+        let sum = times(number, each).and_then(|part| part.checked_add(micros));
         (rest, micros) = (after, sum.ok_or_else(wrong)?);
         if rest.is_empty() {
             return Ok(Millis(micros / 1_000));
         }
     }
+}
+
+/// A decimal number such as `1.5`, multiplied by `each`.
+fn times(number: &str, each: u64) -> Option<u64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let scaled: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    (scaled.checked_mul(each.into())? / scale).try_into().ok()
 }

@@ -3,7 +3,9 @@
 //! A case is a file with one edit at most. It names all refusals, and of the schedules what matters, by JSON pointers.
 
 mod fuzz;
+mod holidays;
 mod systemd_itself;
+mod yaml;
 
 use serde_json::json;
 
@@ -118,4 +120,34 @@ fn every_file_becomes_what_it_means_however_it_was_saved() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn an_eventbridge_rule_fires_in_the_first_pass_of_a_repeated_hour() {
+    let zones = ZoneData::bundled();
+    for times in ["*/30 1", "0/30 1", "0,30 *"] {
+        let file = json!({
+            "Name": "a", "Target": {"Arn": "b"},
+            "ScheduleExpression": format!("cron({times} * * ? *)"),
+            "ScheduleExpressionTimezone": "America/New_York",
+        });
+        let reading = read_as("a.json", file.to_string().as_bytes(), None, &zones);
+        let rule = reading.entries[0].compile(&zones, NOW).unwrap();
+        let at = |time| Timestamp::parse_rfc3339(&format!("2032-11-07T{time}Z")).unwrap();
+        assert_eq!(rule.next(at("05:00")).unwrap().nominal, at("05:30"));
+        assert!(rule.next(at("05:30")).unwrap().nominal >= at("07:00"));
+    }
+}
+
+#[test]
+fn utf_16_is_read_and_without_its_mark_is_named() {
+    let zones = ZoneData::bundled();
+    let text = fixture("import/chart.yaml");
+    let read = |bytes: &[u8]| read_as("a.yaml", bytes, None, &zones);
+    let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    assert_eq!(
+        read(&utf16(&format!("\u{feff}{text}"))),
+        read(text.as_bytes())
+    );
+    assert!(read(&utf16(&text)).refusals[0].reason.contains("UTF-16"));
 }

@@ -21,10 +21,10 @@ use punctual_wire::{AuditLink, LinkedRecord};
 /// What `audit verify` is given.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Verify {
-    /// Check this output of `audit export`; no server is asked.
+    /// Check a file written by `audit export` instead of a server.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// A head that an earlier run printed: the chain must still hold it.
+    /// A head hash that an earlier run printed. The check fails if the chain no longer contains it.
     #[arg(long, value_name = "HASH")]
     expect: Option<String>,
 }
@@ -95,7 +95,9 @@ impl Report {
             let (number, line) = line?;
             match serde_json::from_str(&line) {
                 Ok(item) => self.take(&item),
-                Err(_) => self.problem(format!("line {number} is no link of an export")),
+                Err(_) => self.problem(format!(
+                    "line {number} is not a valid line of an audit export"
+                )),
             }
         }
         Ok(())

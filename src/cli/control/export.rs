@@ -2,7 +2,7 @@
 //!
 //! Invariant: adopting what was exported changes no object.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -16,11 +16,20 @@ use super::providers;
 use crate::cli::exit::Code;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+use crate::import::manifests::quote;
 use punctual_api::control::inherited::spell_out;
 use punctual_api::control::manifest::SET_BY_SERVER;
+use punctual_api::convert::json::is_readable;
 use punctual_client::{Call, Client, Error, Method};
 use punctual_model::control::{NATIVE, ResourceName};
 use punctual_wire::{Json, Manifest, ResourceKind, system};
+
+const KEY_MAX: usize = 1_000;
+
+/// The fields of an object, as JSON text.
+type Fields = BTreeMap<String, Json>;
+/// By schedule, the stored fields that a request may no longer contain. They are exported as they are.
+type Outdated = BTreeMap<String, Fields>;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Export {
@@ -59,6 +68,7 @@ impl Export {
         let managed = managed
             .into_iter()
             .filter(|row| row.resource.starts_with(&self.prefix));
+        let mut outdated = Outdated::new();
         let mut manifests: Vec<Manifest> = match self.collection {
             Some(_) => managed
                 .filter(|row| row.held_until.is_none())
@@ -69,8 +79,8 @@ impl Export {
                 providers::unmanaged(&self.provider, taken, client, output).await?
             }
             None => {
-                self.unmanaged(client, &managed.map(|row| row.resource).collect())
-                    .await?
+                let managed = managed.map(|row| row.resource).collect();
+                self.unmanaged(client, &managed, &mut outdated).await?
             }
         };
         if manifests.iter().any(|manifest| manifest.spec.is_null()) {
@@ -84,10 +94,15 @@ impl Export {
         manifests
             .iter_mut()
             .for_each(|manifest| spell_out(manifest, &defaults));
-        self.write(&manifests, output)
+        self.write(&manifests, &outdated, output)
     }
 
-    fn write(&self, manifests: &[Manifest], output: &Output) -> Result<Code, Failure> {
+    fn write(
+        &self,
+        manifests: &[Manifest],
+        outdated: &Outdated,
+        output: &Output,
+    ) -> Result<Code, Failure> {
         let mut paths = Vec::new();
         for manifest in manifests {
             let kind = manifest.kind.unwrap_or_default().as_str().to_lowercase();
@@ -105,7 +120,20 @@ impl Export {
                 .parent()
                 .map_or(Ok(()), fs::create_dir_all)
                 .and_then(|()| fs::File::create_new(path));
-            let written = file.and_then(|mut file| file.write_all(yaml(manifest).as_bytes()));
+            let mut text = yaml(manifest);
+            let is_schedule = manifest.kind == Some(ResourceKind::Schedule);
+            let fields = outdated.get(&manifest.name).filter(|_| is_schedule);
+            for (field, value) in fields.into_iter().flatten() {
+                // `spec` comes last in the file.
+                let value = value.text().replace(['\r', '\n', '\t'], " ");
+                text.push_str(&format!("  {field}: {value}\n"));
+                output.note(&format!(
+                    "{}: {field} was stored by an earlier version and is no longer valid; before you adopt the file, \
+                     correct the schedule and export it again",
+                    path.display()
+                ));
+            }
+            let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
             written.map_err(|why| {
                 Failure::other(format!("{} cannot be written: {why}", path.display()))
             })?;
@@ -121,9 +149,21 @@ impl Export {
         &self,
         client: &Client,
         managed: &BTreeSet<String>,
+        outdated: &mut Outdated,
     ) -> Result<Vec<Manifest>, Failure> {
         let ((checker, _), mut manifests) = (checker()?, Vec::new());
-        for (name, mut object) in self.objects(client).await? {
+        for (name, mut fields) in self.objects(client).await? {
+            let is_outdated = |field: &String, value: &mut Json| match field.as_str() {
+                "payload" => !is_readable(value),
+                "concurrency_key" => matches!(value.text(), r#"".""# | r#""..""#),
+                _ => false,
+            };
+            let taken: Fields = fields.extract_if(.., is_outdated).collect();
+            if !taken.is_empty() {
+                outdated.insert(name.name.clone(), taken);
+            }
+            let mut object = serde_json::to_value(fields)
+                .map_err(|why| Failure::other(format!("{name} cannot be exported: {why}")))?;
             let resource = name.to_string();
             if managed.contains(&resource)
                 || !resource.starts_with(&self.prefix)
@@ -159,11 +199,11 @@ impl Export {
     }
 
     /// As the lists of the API show them.
-    async fn objects(&self, client: &Client) -> Result<Vec<(ResourceName, Value)>, Error> {
+    async fn objects(&self, client: &Client) -> Result<Vec<(ResourceName, Fields)>, Error> {
         let list = async |kind: ResourceKind, path: &str, owner: &str, field: &str| {
             let view = (kind == ResourceKind::Schedule).then_some("full");
             let call = Call::new(Method::Get, format!("/v1/{path}")).query("view", view);
-            let items: Vec<Value> = all(async |size, cursor| {
+            let items: Vec<Fields> = all(async |size, cursor| {
                 client
                     .call(
                         call.clone()
@@ -173,14 +213,10 @@ impl Export {
                     .await
             })
             .await?;
-            let named = |item: Value| {
-                (
-                    ResourceName::new(
-                        kind,
-                        format!("{owner}{}", item[field].as_str().unwrap_or_default()),
-                    ),
-                    item,
-                )
+            let named = |item: Fields| {
+                let name = item.get(field).and_then(|name| name.parse::<String>().ok());
+                let name = format!("{owner}{}", name.unwrap_or_default());
+                (ResourceName::new(kind, name), item)
             };
             Ok::<Vec<_>, Error>(items.into_iter().map(named).collect())
         };
@@ -235,7 +271,12 @@ pub(super) fn yaml(manifest: &Manifest) -> String {
 }
 
 fn member(name: &str, value: &Value, indent: usize, text: &mut String) {
-    text.push_str(&format!("{:indent$}{}:", "", flow(&name.into())));
+    let key = flow(&name.into());
+    // YAML limits the length of a key that is not introduced by `?`.
+    text.push_str(&match key.len() > KEY_MAX {
+        true => format!("{:indent$}? {key}\n{:indent$}:", "", ""),
+        false => format!("{:indent$}{key}:", ""),
+    });
     match value.as_object().filter(|members| !members.is_empty()) {
         None => text.push_str(&format!(" {}\n", flow(value))),
         Some(members) => {
@@ -260,5 +301,5 @@ fn flow(value: &Value) -> String {
     value
         .as_str()
         .filter(is_bare)
-        .map_or_else(|| value.to_string(), str::to_owned)
+        .map_or_else(|| quote(value), str::to_owned)
 }

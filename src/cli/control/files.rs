@@ -46,7 +46,7 @@ fn files(path: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Fail
     }
     if depth > DEPTH_MAX {
         return Err(Failure::usage(format!(
-            "{} lies more than {DEPTH_MAX} directories deep",
+            "{} is more than {DEPTH_MAX} directories deep; check for a symbolic link that forms a loop",
             path.display()
         )));
     }
@@ -73,6 +73,7 @@ impl Manifests {
         let (mut paths, mut read, mut wrong) = (Vec::new(), Self::default(), Vec::new());
         files(dir, 0, &mut paths)?;
         paths.sort();
+        let mut aliases = manifests::AliasBudget::default();
         for path in paths {
             let is_toml = path
                 .extension()
@@ -80,7 +81,7 @@ impl Manifests {
             let documents = punctual_base::text::read(&path)
                 .map_err(|why| format!(" cannot be read: {why}"))
                 .and_then(|text| {
-                    manifests::read(&text, is_toml)
+                    manifests::read_within(&text, is_toml, &mut aliases)
                         .map_err(|((line, column), why)| format!(":{line}:{column}: {why}"))
                 });
             let documents = documents.map_err(|why| wrong.push(format!("{}{why}", path.display())));

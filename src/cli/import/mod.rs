@@ -24,6 +24,7 @@ mod args;
 mod files;
 mod server;
 mod shown;
+mod unlabelled;
 
 pub(super) use args::What;
 use args::{Crontab, Files, Machine};
@@ -87,7 +88,10 @@ pub(super) async fn run(
         true => server::time(&client).await,
         false => now(),
     };
-    let files = read(&what, found.sources, &earlier, &zones, now)?;
+    let mut files = read(&what, found.sources, &earlier, &zones, now)?;
+    if reached {
+        unlabelled::take_over(&mut files, &earlier, &args.queue, &client).await?;
+    }
     let entries: Vec<&Entry> = files.iter().flat_map(|f| &f.reading.entries).collect();
     within_bound(entries.len())?;
     let outcomes = match reached {

@@ -14,6 +14,8 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_client::{Client, Error, ListFilter, PutCondition};
 use punctual_wire::{PauseSchedule, ResumeSchedule, ScheduleResult};
 
+type Labels = BTreeMap<String, String>;
+
 /// Schedules in one call.
 const BATCH_MAX: usize = 1_000;
 /// The reason of a pause that an import made, and so may end.
@@ -25,17 +27,32 @@ pub(super) async fn known(
     source: &str,
     client: &Client,
 ) -> Result<Vec<Known>, Error> {
+    let is_wanted = |labels: &Labels| labels.get(SOURCE_LABEL.0).is_some_and(|it| it == source);
+    list(format!("{ORIGIN_LABEL}={origin}"), is_wanted, client).await
+}
+
+/// The schedules of crontab imports that recorded no origin.
+pub(super) async fn without_origin(client: &Client) -> Result<Vec<Known>, Error> {
+    let (label, value) = SOURCE_LABEL;
+    let is_wanted = |labels: &Labels| !labels.contains_key(ORIGIN_LABEL);
+    list(format!("{label}={value}"), is_wanted, client).await
+}
+
+async fn list(
+    label: String,
+    is_wanted: impl Fn(&Labels) -> bool,
+    client: &Client,
+) -> Result<Vec<Known>, Error> {
     let mut known = Vec::new();
     let mut filter = ListFilter {
-        label: Some(format!("{ORIGIN_LABEL}={origin}")),
+        label: Some(label),
         full: true,
         ..ListFilter::default()
     };
     loop {
         let page = client.list_schedules(&filter).await?.value;
         for schedule in page.items {
-            let label = schedule.labels.as_ref().and_then(|l| l.get(SOURCE_LABEL.0));
-            if label.is_none_or(|s| s != source) {
+            if !schedule.labels.as_ref().is_some_and(&is_wanted) {
                 continue;
             }
             known.push(Known {

@@ -54,7 +54,7 @@ fn applying_a_crontab_sends_a_batch_and_shows_what_the_server_did() {
     let (_dir, path) = crontab("0 1 * * * a\n0 2 * * * b\n");
     let answer = r#"{"items":[{"schedule_id":"x","outcome":"created","result":{"status":201}},
         {"schedule_id":"y","outcome":"unchanged","result":{"status":200}}]}"#;
-    let server = serve(&[(200, NONE), (200, NOW), (200, answer)]);
+    let server = serve(&[(200, NONE), (200, NOW), (200, NONE), (200, answer)]);
     let words = [
         "import",
         "crontab",
@@ -79,7 +79,7 @@ fn applying_a_crontab_sends_a_batch_and_shows_what_the_server_did() {
         line.contains("label=origin%3D") && line.contains("view=full"),
         "{line}"
     );
-    let (line, body) = server.request(2);
+    let (line, body) = server.request(3);
     assert_eq!(line, "POST /v1/tenants/default/schedules:batch");
     assert_eq!(body["items"][0]["queue"], "cron");
     assert_eq!(body["items"][1]["payload"]["shell"], "b");
@@ -164,7 +164,7 @@ fn nothing_is_removed_while_a_line_cannot_be_read() {
     let (_dir, path) = crontab("0 4 * * * backup --all\n0 5x * * * old\n");
     let known = left(&[("old-1", "0 5 * * *", "old")]);
     let created = r#"{"items":[{"schedule_id":"b","outcome":"created","result":{"status":201}}]}"#;
-    let server = serve(&[(200, &known), (200, NOW), (200, created)]);
+    let server = serve(&[(200, &known), (200, NOW), (200, NONE), (200, created)]);
     let words = [
         "import",
         "crontab",

@@ -1,0 +1,146 @@
+//! Splits the output of `systemctl cat` into its units.
+//!
+//! Callers: `systemd`. `systemctl cat` prints `# PATH` above each file, but people write the same comment inside their
+//! files. Such a line is a heading only where one unit can end and a unit of that type begins.
+
+/// The types of units that have a section of their own name.
+const TYPES: [&str; 8] = [
+    "timer",
+    "service",
+    "socket",
+    "path",
+    "mount",
+    "automount",
+    "swap",
+    "slice",
+];
+
+/// A unit with its drop-ins.
+#[derive(Default)]
+pub(super) struct Unit<'a> {
+    pub(super) path: Option<&'a str>,
+    /// Each with its number in the file.
+    pub(super) lines: Vec<(usize, &'a str)>,
+    /// Its heading may just as well be a comment in the drop-in above it.
+    pub(super) is_ambiguous: bool,
+}
+
+impl Unit<'_> {
+    /// Whether it is a service or another unit that has no times.
+    pub(super) fn is_other(&self) -> bool {
+        let is_timer = |(_, line): &(usize, &str)| line.trim_ascii() == "[Timer]";
+        self.path.and_then(type_of).is_some_and(|it| it != "timer")
+            && !self.lines.iter().any(is_timer)
+    }
+}
+
+/// What follows a line.
+#[derive(Clone, Copy, Default)]
+struct Ahead<'a> {
+    /// The next line that is not blank or a comment.
+    content: &'a str,
+    /// The type of the next section that belongs to one type of unit.
+    section: Option<&'static str>,
+    /// The first `OnCalendar=` of that section has a value. A drop-in that replaces the times begins with an empty one.
+    sets_time: bool,
+}
+
+/// What was read of the current unit.
+#[derive(Default)]
+struct Seen {
+    has_content: bool,
+    /// It has the section of its type, so it may end here.
+    is_complete: bool,
+    /// A drop-in has begun, and its `[Timer]` section has not.
+    is_in_drop_in: bool,
+    /// The heading of a drop-in was the last line.
+    follows_drop_in: bool,
+}
+
+impl Seen {
+    /// Whether a comment that names a unit of this type begins that unit.
+    fn ends_before(&self, kind: &str, ahead: Ahead<'_>) -> bool {
+        if !self.is_complete || self.follows_drop_in {
+            return false;
+        }
+        match (kind, ahead.content) {
+            ("target", content) => content == "[Unit]",
+            (_, "[Install]") => false,
+            ("timer", "[Timer]") if self.is_in_drop_in => ahead.sets_time,
+            (_, content) => content.starts_with('[') && ahead.section == Some(kind),
+        }
+    }
+}
+
+/// `path` is the file's own. A file that is named as a timer is that timer, whatever its comments say.
+pub(super) fn split<'a>(text: &'a str, path: Option<&'a str>) -> Vec<Unit<'a>> {
+    let is_named = path.and_then(type_of) == Some("timer");
+    let (mut units, mut seen) = (Vec::new(), Seen::default());
+    let mut unit = Unit {
+        path: path.filter(|path| type_of(path).is_some()),
+        ..Unit::default()
+    };
+    for ((number, raw), ahead) in (1..).zip(text.lines()).zip(look_ahead(text)) {
+        let line = raw.trim_ascii();
+        let named = line.strip_prefix("# ");
+        let named = named.filter(|named| named.starts_with('/') && !is_named);
+        match named.and_then(type_of) {
+            Some(kind) if !seen.has_content => {
+                let fits = kind == "target" || ahead.section.is_none_or(|it| it == kind);
+                unit.path = unit.path.or(named.filter(|_| fits));
+            }
+            Some(kind) if unit.path != named && seen.ends_before(kind, ahead) => {
+                units.push(std::mem::take(&mut unit));
+                unit.path = named;
+                unit.is_ambiguous = seen.is_in_drop_in && ahead.content == "[Timer]";
+                seen = Seen::default();
+            }
+            _ if is_content(line) => {
+                let has_type = section_type(line).is_some();
+                seen.has_content = true;
+                seen.is_complete |= has_type || unit.path.and_then(type_of) == Some("target");
+                seen.is_in_drop_in &= !has_type;
+            }
+            _ => {}
+        }
+        seen.follows_drop_in =
+            named.is_some_and(|it| it.contains("timer.d/") && it.ends_with(".conf"));
+        seen.is_in_drop_in |= seen.follows_drop_in;
+        unit.lines.push((number, raw));
+    }
+    units.push(unit);
+    units
+}
+
+fn look_ahead(text: &str) -> Vec<Ahead<'_>> {
+    let (mut ahead, mut sets_time) = (Ahead::default(), false);
+    let lines = text.lines().rev().map(str::trim_ascii).map(|line| {
+        if is_content(line) {
+            ahead.content = line;
+        }
+        if let Some(value) = line.strip_prefix("OnCalendar") {
+            sets_time = value.trim_ascii() != "=";
+        }
+        if let Some(kind) = section_type(line) {
+            (ahead.section, ahead.sets_time) = (Some(kind), std::mem::take(&mut sets_time));
+        }
+        ahead
+    });
+    let mut all: Vec<_> = lines.collect();
+    all.reverse();
+    all
+}
+
+fn is_content(line: &str) -> bool {
+    !line.is_empty() && !line.starts_with(['#', ';'])
+}
+
+fn type_of(path: &str) -> Option<&'static str> {
+    let (_, suffix) = path.rsplit_once('.')?;
+    TYPES.into_iter().chain(["target"]).find(|it| *it == suffix)
+}
+
+fn section_type(line: &str) -> Option<&'static str> {
+    let name = line.strip_prefix('[')?.strip_suffix(']')?;
+    TYPES.into_iter().find(|it| it.eq_ignore_ascii_case(name))
+}

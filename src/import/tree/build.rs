@@ -1,0 +1,353 @@
+//! Parses YAML and JSON text into [`Node`]s.
+//!
+//! Callers: `tree`, `manifests`. Invariant: depth and size are limited, also through aliases.
+
+use std::collections::BTreeMap;
+
+use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::{Node, Shape, lenient, scalar};
+use crate::import::Objection;
+use punctual_base::limits;
+
+/// Room for the deepest payload inside a list of manifests.
+const DEPTH_MAX: usize = limits::JSON_DEPTH.longest() + 6;
+/// Roughly how many bytes of memory the anchors and aliases of one file may copy.
+const COPIED_MAX: usize = 32 << 20;
+/// How much each byte of a further file adds to that limit, so that a large directory can use aliases in every file.
+const COPIED_PER_BYTE: usize = 100;
+
+/// Whose rules a file is read by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::import) enum Dialect {
+    /// As `kubectl` reads it: the last of two values for a key counts, and unknown tags are ignored.
+    Kubectl,
+    /// Scalars as in `Kubectl`. Two values for a key are an error, and so is a tag such as CloudFormation's `!Ref`.
+    Aws,
+    /// Like `Aws`, but `on`, `no` and `010` are text.
+    Manifest,
+}
+
+/// What aliases may still copy. Files that are held in memory together share one.
+#[derive(Clone, Copy, Debug)]
+pub struct AliasBudget(usize);
+
+impl Default for AliasBudget {
+    fn default() -> Self {
+        Self(COPIED_MAX)
+    }
+}
+
+#[derive(Default)]
+pub(in crate::import) struct Parsed {
+    pub(in crate::import) documents: Vec<Node>,
+    /// The lines of keys whose value is replaced by a later one.
+    pub(in crate::import) overridden: Vec<usize>,
+}
+
+/// Line and column, and what is wrong there.
+type Mistake = ((usize, usize), String);
+
+pub(in crate::import) fn parse(
+    text: &str,
+    dialect: Dialect,
+    budget: &mut AliasBudget,
+) -> Result<Parsed, Mistake> {
+    budget.0 = budget.0.saturating_add(text.len() * COPIED_PER_BYTE);
+    let allowed = budget.0.min(COPIED_MAX);
+    let (parsed, copied) = match json_values(text) {
+        Some(values) => build(&values, dialect, allowed),
+        None => build(&[text], dialect, allowed)
+            .or_else(|_| build(&[lenient::to_strict(text)], dialect, allowed)),
+    }
+    .map_err(|mistake| with_hint(text, mistake))?;
+    budget.0 -= copied;
+    Ok(parsed)
+}
+
+/// Also returns how many bytes aliases copied.
+fn build(
+    pieces: &[impl AsRef<str>],
+    dialect: Dialect,
+    allowed: usize,
+) -> Result<(Parsed, usize), Mistake> {
+    let (mut parsed, mut lines_before, mut copied) = (Parsed::default(), 0, 0);
+    for piece in pieces.iter().map(AsRef::as_ref) {
+        let mut builder = Builder {
+            parser: Parser::new_from_str(piece),
+            dialect,
+            lines_before,
+            column: 1,
+            is_merge_key: false,
+            anchors: BTreeMap::new(),
+            copied,
+            allowed,
+            parsed: &mut parsed,
+        };
+        if let Err((line, reason)) = builder.documents() {
+            return Err(((line, builder.column), reason));
+        }
+        copied = builder.copied;
+        lines_before += piece.matches('\n').count();
+    }
+    Ok((parsed, copied))
+}
+
+/// Cron expressions begin with characters that YAML reserves, and the parser's own message does not say so.
+fn with_hint(text: &str, ((line, column), reason): Mistake) -> Mistake {
+    let line_text = text.lines().nth(line.wrapping_sub(1)).unwrap_or_default();
+    let values = line_text.match_indices([':', '-']).filter_map(|(at, _)| {
+        let value = line_text.get(at + 1..)?.strip_prefix([' ', '\t'])?;
+        Some(value.trim_start())
+    });
+    let mut reserved = values.filter(|value| match value.strip_prefix('*') {
+        Some(alias) => !alias.starts_with(char::is_alphanumeric),
+        None => value.starts_with(['@', '%', '`']),
+    });
+    let reason = match reserved.next().filter(|_| reason.starts_with(NOT_YAML)) {
+        Some(value) => {
+            let value = value.split(" #").next().unwrap_or(value);
+            let value = value.split('}').next().unwrap_or(value).trim_end();
+            let value: String = value.chars().take(80).collect();
+            format!(
+                "YAML does not allow a value to begin with this character; put the expression in quotes: \"{value}\""
+            )
+        }
+        None => reason,
+    };
+    ((line, column), reason)
+}
+
+/// A loop in a shell prints JSON values one after the other, which is no YAML.
+fn json_values(text: &str) -> Option<Vec<String>> {
+    let mut stream = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    let (mut pieces, mut from) = (Vec::new(), 0);
+    while stream.next().transpose().ok()?.is_some() {
+        pieces.push(with_plain_strings(text.get(from..stream.byte_offset())?)?);
+        from = stream.byte_offset();
+    }
+    Some(pieces)
+}
+
+/// JSON escapes an emoji as two halves, which YAML does not know. No line moves: a string of JSON holds no line end.
+fn with_plain_strings(mut json: &str) -> Option<String> {
+    let mut plain = String::new();
+    while let Some((before, rest)) = json.find('"').map(|at| json.split_at(at)) {
+        let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<Value>();
+        plain.push_str(before);
+        plain.push_str(&scalar::quote(&strings.next()?.ok()?));
+        json = rest.get(strings.byte_offset()..)?;
+    }
+    Some(plain + json)
+}
+
+const NOT_YAML: &str = "is neither YAML nor JSON";
+
+struct Builder<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    dialect: Dialect,
+    lines_before: usize,
+    /// Of what was read last.
+    column: usize,
+    /// The scalar that was read last is `<<` without quotes.
+    is_merge_key: bool,
+    anchors: BTreeMap<usize, Node>,
+    copied: usize,
+    allowed: usize,
+    parsed: &'a mut Parsed,
+}
+
+impl<'a> Builder<'a> {
+    fn next(&mut self) -> Result<(Event<'a>, Span), Objection> {
+        let next = self
+            .parser
+            .next()
+            .unwrap_or(Ok((Event::StreamEnd, Span::default())));
+        self.column = 1 + match &next {
+            Ok((_, span)) => span.start.col(),
+            Err(error) => error.marker().col(),
+        };
+        self.is_merge_key = matches!(
+            &next,
+            Ok((Event::Scalar(text, ScalarStyle::Plain, _, None), _)) if text == "<<"
+        );
+        next.map_err(|e| {
+            let line = self.lines_before + e.marker().line();
+            (line, format!("{NOT_YAML}: {}", e.info()))
+        })
+    }
+
+    fn documents(&mut self) -> Result<(), Objection> {
+        loop {
+            match self.next()?.0 {
+                Event::StreamEnd => return Ok(()),
+                Event::DocumentStart(_) => {
+                    let document = self.node(0)?;
+                    self.parsed.documents.extend(document);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// `None` at the end of a list or map.
+    fn node(&mut self, depth: usize) -> Result<Option<Node>, Objection> {
+        let (event, span) = self.next()?;
+        let line = self.lines_before + span.start.line();
+        let (mut last_line, column) = (line, self.column);
+        let (shape, anchor, tag) = match event {
+            Event::Scalar(text, style, anchor, tag) => {
+                last_line = self.lines_before + span.end.line();
+                // A block ends in front of the next line that is indented less.
+                if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded)
+                    && span.end.col() < span.start.col()
+                {
+                    last_line = line.max(last_line - 1);
+                }
+                let value = self.scalar(&text, style, tag.as_deref());
+                let value = value.ok_or_else(|| (line, "does not fit its tag".to_owned()))?;
+                (Shape::Scalar(value), anchor, tag)
+            }
+            Event::SequenceStart(anchor, tag) => (Shape::List, anchor, tag),
+            Event::MappingStart(anchor, tag) => (Shape::Map, anchor, tag),
+            Event::Alias(anchor) => return self.alias(anchor, line, depth).map(Some),
+            _ => return Ok(None),
+        };
+        let is_unknown = |tag: &Tag| !tag.is_yaml_core_schema() && self.dialect != Dialect::Kubectl;
+        if let Some(tag) = tag.filter(|tag| is_unknown(tag)) {
+            let tag = &tag.suffix;
+            let reason = format!("has the tag !{tag}, as templates do; write the value out");
+            return Err((line, reason));
+        }
+        if depth > DEPTH_MAX {
+            return Err((line, format!("is nested deeper than {DEPTH_MAX} levels")));
+        }
+        let children = match shape {
+            Shape::Scalar(_) => Vec::new(),
+            Shape::List => {
+                std::iter::from_fn(|| self.node(depth + 1).transpose()).collect::<Result<_, _>>()?
+            }
+            Shape::Map => self.members(depth + 1, &mut last_line)?,
+        };
+        let last_line = children
+            .iter()
+            .map(|c| c.last_line)
+            .fold(last_line, usize::max);
+        let node = Node {
+            line,
+            column,
+            last_line,
+            name: String::new(),
+            shape,
+            children,
+        };
+        if anchor != 0 {
+            self.charge(node.size(), line, depth)?;
+            self.anchors.insert(anchor, node.clone());
+        }
+        Ok(Some(node))
+    }
+
+    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Option<Value> {
+        match (tag, style, self.dialect) {
+            (Some(tag), ..) if tag.is_yaml_core_schema() => scalar::tagged(&tag.suffix, text),
+            (None, ScalarStyle::Plain, Dialect::Manifest) => Some(scalar::of_manifest(text)),
+            (None, ScalarStyle::Plain, _) => Some(scalar::of_kubectl(text)),
+            _ => Some(text.into()),
+        }
+    }
+
+    fn alias(&mut self, anchor: usize, line: usize, depth: usize) -> Result<Node, Objection> {
+        let Some(mut copy) = self.anchors.get(&anchor).cloned() else {
+            let reason = "has an alias inside its own anchor; write the value out";
+            return Err((line, reason.to_owned()));
+        };
+        copy.move_to(line);
+        self.charge(copy.size(), line, depth).map(|()| copy)
+    }
+
+    fn charge(
+        &mut self,
+        (bytes, levels): (usize, usize),
+        line: usize,
+        depth: usize,
+    ) -> Result<(), Objection> {
+        self.copied += bytes;
+        if self.copied <= self.allowed && depth + levels <= DEPTH_MAX {
+            return Ok(());
+        }
+        let whose = match self.copied > self.allowed && self.allowed < COPIED_MAX {
+            true => "the aliases of this file and the files before it",
+            false => "aliases",
+        };
+        let most = COPIED_MAX >> 20;
+        let reason =
+            format!("{whose} expand to more than {most} MiB or {DEPTH_MAX} levels; use fewer");
+        Err((line, reason))
+    }
+
+    fn members(&mut self, depth: usize, last_line: &mut usize) -> Result<Vec<Node>, Objection> {
+        // Each with whether a merge key brought it. Such a value is meant to be overridden.
+        let mut members: BTreeMap<String, (Node, bool)> = BTreeMap::new();
+        while let Some(key) = self.node(depth)? {
+            let is_merge = self.is_merge_key;
+            let (Shape::Scalar(name), Some(mut value)) = (&key.shape, self.node(depth)?) else {
+                return Err(key.objection("has a list or a map where a key is expected"));
+            };
+            value.name = name
+                .as_str()
+                .map_or_else(|| name.to_string(), str::to_owned);
+            (value.line, value.column, self.column) = (key.line, key.column, key.column);
+            *last_line = value.last_line.max(key.line);
+            let values = if is_merge {
+                merged(value)?
+            } else {
+                vec![value]
+            };
+            for value in values {
+                if let Some((earlier, false)) = members.get(&value.name) {
+                    self.repeated(earlier, &value)?;
+                }
+                members.insert(value.name.clone(), (value, is_merge));
+            }
+        }
+        Ok(members.into_values().map(|(member, _)| member).collect())
+    }
+
+    /// Decides whether a key may be given a second time.
+    fn repeated(&mut self, earlier: &Node, later: &Node) -> Result<(), Objection> {
+        // Two objects that lack the `---` or `-` between them: the first job would be lost.
+        let is_job = |node: &Node| node.holds("schedule") || node.holds("ScheduleExpression");
+        let loses_job = earlier.children.iter().any(is_job);
+        if !loses_job && earlier.json() == later.json() {
+            return Ok(());
+        }
+        if !loses_job && self.dialect == Dialect::Kubectl {
+            self.parsed.overridden.push(earlier.line);
+            return Ok(());
+        }
+        Err(later.objection(&format!(
+            "is already set in line {}; remove one, or put --- between documents",
+            earlier.line
+        )))
+    }
+}
+
+/// The members that a merge key brings. Of several maps, the first one that has a key counts.
+fn merged(value: Node) -> Result<Vec<Node>, Objection> {
+    let wrong = value.objection("must be a map or a list of maps, such as *name or [*one, *two]");
+    let maps = match value.shape {
+        Shape::List => value.children,
+        _ => vec![value],
+    };
+    if maps.iter().any(|map| map.shape != Shape::Map) {
+        return Err(wrong);
+    }
+    let mut members = BTreeMap::new();
+    for member in maps.into_iter().flat_map(|map| map.children) {
+        members.entry(member.name.clone()).or_insert(member);
+    }
+    Ok(members.into_values().collect())
+}
