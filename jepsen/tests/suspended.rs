@@ -198,7 +198,7 @@ async fn ledger(api: &Api, id: &str) -> (u64, u64) {
 async fn a_cluster_that_stood_still_fires_what_it_missed_as_each_schedule_says() {
     let cluster = Cluster::start(3, "").await.expect("a cluster that starts");
     let api = cluster.api().expect("a client");
-    // Late by less than the threshold (60 s): all of it, in order. Beyond (3 s): none of it, or the newest.
+    // Late by less than the threshold (60 s): all of it, in order. Beyond (3 s): its last 3 s, or the newest.
     put_ticks(&api, 3).await.expect("schedules");
     for (id, policy) in [("none", "skip"), ("newest", "fire_latest")] {
         let misfire = json!({"policy": policy, "threshold": "3s"});
@@ -230,7 +230,8 @@ async fn a_cluster_that_stood_still_fires_what_it_missed_as_each_schedule_says()
     for (id, before) in ["none", "newest"].into_iter().zip(before) {
         let (created, skipped) = ledger(&api, id).await;
         eprintln!("{id}: created {before:?} -> {created}, skipped as misfire {skipped}");
-        assert!((7..=13).contains(&skipped), "{id}: {skipped}");
+        let least = if id == "none" { 5 } else { 7 };
+        assert!((least..=13).contains(&skipped), "{id}: {skipped}");
     }
     let seen = watchers.finish().await;
     each_second_once(&seen, 3).expect("each second once");

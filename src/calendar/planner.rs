@@ -3,7 +3,8 @@
 //! Purpose: the one place that turns (schedule, status, compiled rule, now) into steps and a plan. Callers: the
 //! leader's firing; `api::actions` for create, edit and resume. Nothing here reads a clock or the store. All times are calendar time.
 //! Invariants:
-//! 1. Misfire is judged on the oldest undecided occurrence alone; the policy then takes the whole gap.
+//! 1. Misfire is judged on the oldest undecided occurrence; the policy then takes the whole gap. `skip` still runs the occurrences
+//!    that are within the threshold.
 //! 2. The work is bounded by [`STEPS_MAX`] a decision, and by `catch_up_max` in all, not by the gap: neighbours that do not run
 //!    become one counted record.
 //! 3. Every nominal time between the old and the new cursor is in exactly one step; so are excluded dates and wall

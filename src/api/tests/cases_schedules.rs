@@ -129,7 +129,8 @@ async fn missed_ticks_are_skipped_or_caught_up_once_and_counted() {
         outage(&nodes, missed).await;
         nodes.cluster.pass(10_000).await;
         let gap = missed / 1_000;
-        for (policy, extra) in [("skip", 0), ("fire_latest", 1), ("fire_all", 100)] {
+        // `skip` still runs the ticks of the last minute: they are within the threshold.
+        for (policy, extra) in [("skip", 60), ("fire_latest", 1), ("fire_all", 100)] {
             let status = status(&nodes, policy).await;
             let dropped = skipped(&status, "misfire");
             assert!(

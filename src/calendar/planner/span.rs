@@ -41,7 +41,10 @@ impl Span<'_> {
         }
         let window = misfire.catch_up_window;
         let kept = match misfire.policy {
-            Misfire::Skip => Vec::new(),
+            Misfire::Skip => {
+                let on_time = self.within(misfire.threshold);
+                return (self.decide(&on_time, SkipReason::Misfire, Cause::Due), None);
+            }
             Misfire::FireLatest => self.newest(1, window),
             Misfire::FireAll => {
                 let max = width::to_usize(misfire.catch_up_max.into());
@@ -94,6 +97,25 @@ impl Span<'_> {
             due.push(next);
         }
         due
+    }
+
+    /// The first due occurrences that are at most `threshold` late, although the oldest one is later than that.
+    fn within(&self, threshold: Millis) -> Vec<Planned> {
+        let edge = self.now.minus(threshold);
+        // Jitter ends before the next nominal time, so at most one occurrence before the edge is due after it.
+        let around = [
+            self.compiled.prev(edge),
+            self.compiled.next(edge.minus(Millis(1))),
+        ];
+        let around = around.into_iter().flatten();
+        let first = around
+            .map(|fire| planned(self.compiled, fire.nominal))
+            .find(|it| {
+                it.nominal_at > self.oldest.nominal_at && (edge..=self.now).contains(&it.due_at)
+            });
+        first.map_or_else(Vec::new, |oldest| {
+            Span { oldest, ..*self }.oldest_first(CREATES_MAX)
+        })
     }
 
     /// The newest due occurrence; the oldest one when there is no other.

@@ -195,6 +195,20 @@ fn misfire_policies_take_the_whole_gap() {
     }
 }
 
+#[test]
+fn skip_runs_the_occurrences_within_the_threshold_although_older_ones_were_missed() {
+    let bench =
+        Bench::new(cron("0 * * * *"), at("2026-05-01T08:30:00Z")).misfire(Misfire::Skip, None);
+    assert_eq!(
+        bench.shown(at("2026-05-01T12:01:00Z")),
+        ["-05-01T09:00..05-01T11:00 x3 misfire", "+05-01T12:00 due"]
+    );
+    assert_eq!(
+        bench.shown(at("2026-05-01T12:01:00.001Z")),
+        ["-05-01T09:00..05-01T12:00 x4 misfire"]
+    );
+}
+
 /// More than one decision creates, and together they are the newest so many, in order, at the rate; then the grid goes on.
 #[test]
 fn a_large_gap_is_caught_up_in_bounded_steps_at_its_rate() {
@@ -535,6 +549,9 @@ proptest! {
                         }
                         Step::Skip(record) => {
                             prop_assert!(record.from > last && record.to >= record.from);
+                            let late = now.since(bench.compiled.due_at(record.to));
+                            let is_missed = late > bench.schedule.spec.misfire.threshold;
+                            prop_assert!(is_missed || policy != Misfire::Skip, "{record:?}");
                             last = record.to;
                             decided += record.count;
                         }

@@ -193,11 +193,14 @@ pub(super) fn misfire(facts: &Facts, row: &mut Row) {
             .filter(|record| record["reason"] == "misfire")
         {
             let length = last(gap) - nominal(gap) + (keeps + 1) * period;
-            row.of_record(
-                length > MISFIRE_THRESHOLD_MS,
-                gap,
-                "skipped within the threshold",
-            );
+            // `skip` judges each time by itself, and creates the next one in the same decision or later.
+            let next = records.iter().find(|it| nominal(it) == last(gap) + period);
+            let created_at = next.and_then(|next| facts.execution(next)["created_at"].as_i64());
+            let is_late = match keeps {
+                0 => created_at.is_none_or(|at| at - last(gap) > MISFIRE_THRESHOLD_MS),
+                _ => length > MISFIRE_THRESHOLD_MS,
+            };
+            row.of_record(is_late, gap, "skipped within the threshold");
             owed.extend((1..=keeps).map(|n| last(gap) + n * period));
             skipped += (last(gap) - nominal(gap)) / period + 1;
         }
@@ -219,8 +222,13 @@ pub(super) fn misfire(facts: &Facts, row: &mut Row) {
                 facts.wall_ms(downtime.end) - skew,
             );
             if up - down - period > MISFIRE_THRESHOLD_MS {
+                let missed_until = if keeps == 0 {
+                    up - MISFIRE_THRESHOLD_MS
+                } else {
+                    up
+                };
                 let ran = on_time
-                    .range(down..up)
+                    .range(down..missed_until)
                     .chain(made_up.range(down..up - keeps * period))
                     .next();
                 row.that(ran.is_none(), || {
