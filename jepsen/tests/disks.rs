@@ -14,7 +14,7 @@ use jepsen::http::Api;
 use jepsen::observe::{EXECUTIONS, agree, submit};
 use jepsen::wait::{self, WIDE};
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Text that does not compress, so that rows fill tables.
 fn noise(seed: usize) -> String {
@@ -131,14 +131,14 @@ async fn assert_last_kept(api: &Api, id: &str) {
 }
 
 /// Runs what is added to it with a small, empty disk of its own at `dir`.
-fn on_a_small_disk(dir: &Path) -> Command {
+fn on_a_small_disk(dir: &Path, size: &str) -> Command {
     let mut command = Command::new("unshare");
     command
         .args([
             "-rm",
             "sh",
             "-c",
-            "mount -t tmpfs -o size=48m none \"$0\" && exec \"$@\"",
+            &format!("mount -t tmpfs -o size={size} none \"$0\" && exec \"$@\""),
         ])
         .arg(dir);
     command
@@ -149,7 +149,7 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
     let mut cluster = Cluster::start(3, "disk_reserve = 0\n")
         .await
         .expect("a cluster that starts");
-    if !on_a_small_disk(cluster.dir())
+    if !on_a_small_disk(cluster.dir(), "48m")
         .arg("true")
         .status()
         .is_ok_and(|status| status.success())
@@ -158,7 +158,7 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
     }
     (0..3).for_each(|i| cluster.kill(i));
     for i in 0..3 {
-        let mut node = on_a_small_disk(&cluster.data_dir(i));
+        let mut node = on_a_small_disk(&cluster.data_dir(i), "48m");
         node.arg(binary());
         cluster.spawn_as(i, node, &[]).expect("a process");
     }
@@ -200,6 +200,58 @@ async fn nodes_whose_disks_all_filled_up_come_back_by_themselves() {
         .expect("the same processes are ready again");
     assert_last_kept(&api, "e-19").await;
     write(&api, "new", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_disk_rejects_new_work_in_time_to_finish_and_delete_all_of_it() {
+    let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
+    let probe = on_a_small_disk(cluster.dir(), "300m").arg("true").status();
+    if !probe.is_ok_and(|status| status.success()) {
+        return println!("SKIPPED: this user may not mount a tmpfs in a namespace");
+    }
+    cluster.kill(0);
+    let mut node = on_a_small_disk(&cluster.data_dir(0), "300m");
+    node.arg(binary());
+    cluster.spawn_as(0, node, &[]).expect("a process");
+    cluster.ready(WIDE).await.expect("ready");
+    let api = cluster.api().expect("a client");
+    let send = async |method, path: &str, body: Option<&Value>| {
+        api.retry(method, path, body, WIDE)
+            .await
+            .expect("a response")
+    };
+    let payload: String = (0..250).map(noise).collect();
+    let work = |n: usize| json!({"execution_id": format!("e{n}"), "kind": "k", "payload": payload});
+    let mut accepted = 0;
+    while api
+        .post(EXECUTIONS, &work(accepted))
+        .await
+        .expect("a response")
+        .status
+        != 507
+    {
+        accepted += 1;
+    }
+    assert!(accepted > 300, "only {accepted} payloads of 200 KB fit");
+    says(&cluster, 0, "disk_reserve").await;
+    for n in 0..accepted {
+        let cancelled = send(
+            Method::POST,
+            &format!("{EXECUTIONS}/e{n}:cancel"),
+            Some(&json!({})),
+        )
+        .await;
+        assert!(cancelled.ok(), "{cancelled:?}");
+    }
+    for n in 0..accepted {
+        let deleted = send(Method::DELETE, &format!("{EXECUTIONS}/e{n}"), None).await;
+        assert!(deleted.ok(), "{deleted:?}");
+    }
+    assert!(
+        !cluster.log_has(0, "the disk is full"),
+        "{}",
+        cluster.log_tail(0)
+    );
 }
 
 /// A compaction may meet the damage before any read does; the next write or flush fails then.

@@ -24,6 +24,7 @@ pub mod control;
 pub mod convert;
 pub mod cursor;
 mod defaults;
+pub mod disk;
 pub mod dispatch;
 mod explain;
 pub mod forward;

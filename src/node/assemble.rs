@@ -15,10 +15,11 @@ use tokio::sync::oneshot;
 use crate::config::{ClockMode, ServeConfig};
 use crate::node::certificates::Certificates;
 use crate::node::clock::clock_of;
+use crate::node::disk;
 use crate::node::http_calls::HttpCalls;
 use crate::node::identity::{enter, identify, is_drawn, or_begin_anew, presence};
 use crate::node::kept_clock::BootClock;
-use crate::node::resources::{disk_reserve, recent_free_bytes};
+use crate::node::resources::recent_free_bytes;
 use crate::node::settings::{api_config, leader_settings, members, raft_settings, server_config};
 use crate::node::stop::{Signals, end_process, raft_hook};
 use crate::node::unreadable::{Unreadable, stop_if_damaged};
@@ -85,9 +86,8 @@ pub(super) async fn serve(
         on_unfit: Box::new(stop_if_damaged(Arc::clone(&replica))),
         settings,
     });
-    let on_fault: upkeep::OnFault = Arc::new(|fault| end_process(fault));
-    let keeping = upkeep::keep(Arc::clone(&replica), Arc::clone(&rt), on_fault);
-    let _upkeep = AbortOnDrop::from(rt.spawn("upkeep", keeping));
+    let reserve = config.disk_reserve.unwrap_or(0);
+    let _upkeep = start_upkeep((data, reserve), &replica, &raft, &rt);
     let api = Api::new(Parts {
         leader,
         consensus: Arc::clone(&raft.node) as Arc<dyn Consensus>,
@@ -96,7 +96,7 @@ pub(super) async fn serve(
         runtime: Arc::clone(&rt),
         free_bytes: Box::new(recent_free_bytes(data.path().to_owned())),
         tls: tls.all(),
-        config: api_config(&config, disk_reserve(&config, data.path())),
+        config: api_config(&config, reserve),
     });
     api.show(Arc::new(Console::default()));
     late.set(Arc::new(Forwarded::new(Arc::clone(&api))), &rt);
@@ -119,6 +119,23 @@ pub(super) async fn serve(
     }
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Starts flushing the state and watching the disk.
+fn start_upkeep(
+    (data, reserve): (&DataDir, u64),
+    replica: &Arc<Replica>,
+    raft: &Raft,
+    rt: &Arc<dyn Runtime>,
+) -> [AbortOnDrop; 2] {
+    let on_fault: upkeep::OnFault = Arc::new(|fault| end_process(fault));
+    let keeping = upkeep::keep(Arc::clone(replica), Arc::clone(rt), on_fault);
+    let watching = disk::watch(data.path().to_owned(), reserve, Arc::clone(&raft.node) as _);
+    [
+        rt.spawn("upkeep", keeping),
+        rt.spawn("disk", Box::pin(watching)),
+    ]
+    .map(AbortOnDrop::from)
 }
 
 /// Waits for the signal to stop; then takes nothing more and hands over the lead.
@@ -176,7 +193,8 @@ fn open_state(
         size(config.store.cache_bytes),
         size(config.store.write_buffer_bytes),
     )
-    .with_open_files(open_files);
+    .with_open_files(open_files)
+    .with_file_bytes(disk::file_bytes(data.path()));
     let store = RocksStore::open(data.path(), &memory)?;
     let unreadable = Arc::new(Unreadable::default());
     let met = Arc::clone(&unreadable);
@@ -212,7 +230,8 @@ async fn start_raft(
     if config.accept_data_loss {
         accept_loss(config, data, &replica.applied())?;
     }
-    let log: Arc<dyn LogStore> = Arc::new(RocksLog::open(data.path())?);
+    let log = RocksLog::open_sized(data.path(), disk::file_bytes(data.path()))?;
+    let log: Arc<dyn LogStore> = Arc::new(log);
     let presence = presence(config, data, replica, tls, rt.as_ref())?;
     let presence = or_begin_anew(presence, config, Arc::downgrade(&log));
     let transport = TcpTransport::new(presence.clone(), Arc::clone(&rt));

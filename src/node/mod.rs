@@ -11,6 +11,7 @@ mod assemble;
 mod certificates;
 mod clock;
 mod data_dir;
+mod disk;
 mod full_disk;
 mod http_calls;
 mod identity;
@@ -91,6 +92,7 @@ fn live(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
     config.bounds.connections_max = files.connections;
     resources::check_memory(&config);
     let data = DataDir::lock(&config.data_dir)?;
+    disk::fit(&mut config, data.path());
     punctual_store::log::diverged::check(data.path())?;
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
     // An entry passes through half a dozen tasks, one after the other: a second thread would be woken at each step.

@@ -27,8 +27,6 @@ const PEERS: u64 = PEER_CONNECTIONS_MAX as u64 + 32;
 const STORE_MIN: u16 = 40;
 /// As the least value of `bounds.connections_max`.
 const CONNECTIONS_MIN: u32 = 16;
-/// Most bytes that are kept free unless the configuration says more: room to end and delete work for hours.
-const RESERVE_MAX: u64 = 512 << 20;
 /// What to do about a low limit.
 const RAISE: &str = "raise the limit (`ulimit -n`; LimitNOFILE= in a systemd unit)";
 
@@ -118,20 +116,6 @@ pub(super) fn recent_free_bytes(path: PathBuf) -> impl Fn() -> Option<u64> {
     }
 }
 
-/// Free bytes below which this node, when it leads, takes no new work: as configured, else by the size of the disk.
-pub(super) fn disk_reserve(config: &ServeConfig, path: &Path) -> u64 {
-    config.disk_reserve.unwrap_or_else(|| {
-        let disk = nix::sys::statvfs::statvfs(path).ok();
-        let size = disk.map(|d| d.blocks().saturating_mul(d.fragment_size()));
-        usual_reserve(size.unwrap_or(0))
-    })
-}
-
-/// 1 % of a disk of `size` bytes, at most [`RESERVE_MAX`].
-fn usual_reserve(size: u64) -> u64 {
-    (size / 100).min(RESERVE_MAX)
-}
-
 /// Warns when the store may take more memory than the machine has: the system would end the node once the cache is full.
 pub(super) fn check_memory(config: &ServeConfig) {
     let Ok(system) = nix::sys::sysinfo::sysinfo() else {
@@ -165,17 +149,6 @@ mod tests {
                 assert!(shared.store >= STORE_MIN && shared.connections >= CONNECTIONS_MIN);
             }
         }
-    }
-
-    #[test]
-    fn the_reserve_follows_the_disk_unless_it_is_configured() {
-        assert_eq!(usual_reserve(10 << 30), (10 << 30) / 100);
-        assert_eq!(usual_reserve(1 << 40), RESERVE_MAX);
-        let here = Path::new(".");
-        let usual = disk_reserve(&ServeConfig::default(), here);
-        assert!((1..=RESERVE_MAX).contains(&usual), "{usual}");
-        let config = ServeConfig::parse("disk_reserve = 0").expect("a good file");
-        assert_eq!(disk_reserve(&config, here), 0);
     }
 
     #[test]

@@ -106,7 +106,15 @@ impl RocksLog {
     /// # Errors
     /// [`Fault::Lost`] for damage or a loss (the text names the way out); [`Fault::Storage`].
     pub fn open(data_dir: &Path) -> Result<Self, Fault> {
-        opening::open(data_dir)
+        Self::open_sized(data_dir, crate::RocksMemory::FILE_BYTES)
+    }
+
+    /// [`Self::open`] with a write buffer and table files of `file_bytes`.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_sized(data_dir: &Path, file_bytes: usize) -> Result<Self, Fault> {
+        opening::open(data_dir, file_bytes)
     }
 
     /// Makes the log below `data_dir` go on where the state ends, whatever happened to it: the way of

@@ -26,6 +26,7 @@ pub struct RocksMemory {
     cache: Cache,
     memtables: WriteBufferManager,
     open_files: u16,
+    file_bytes: usize,
 }
 
 impl RocksMemory {
@@ -36,6 +37,10 @@ impl RocksMemory {
     pub const MEMTABLE_BYTES: usize = 128 * MIB;
     /// Default for open files of an instance; more bring nothing.
     pub const OPEN_FILES: u16 = 1_000;
+    /// Default size of a table file, and of the memtable that becomes one: 64 MiB.
+    pub const FILE_BYTES: usize = 64 * MIB;
+    /// Most files that one compaction reads. Its output needs that much free space until it ends.
+    pub const COMPACTION_FILES: usize = 25;
 
     /// `cache_bytes` for blocks (a hard cap but for blocks in use), `memtable_bytes` for memtables
     /// (a soft one: near it a flush starts, and writers are never stopped for it, since a scan that
@@ -46,6 +51,7 @@ impl RocksMemory {
             cache: Cache::new_lru_cache(cache_bytes),
             memtables: WriteBufferManager::new_write_buffer_manager(memtable_bytes, false),
             open_files: Self::OPEN_FILES,
+            file_bytes: Self::FILE_BYTES,
         }
     }
 
@@ -54,6 +60,13 @@ impl RocksMemory {
     #[must_use]
     pub fn with_open_files(mut self, open_files: u16) -> Self {
         self.open_files = open_files;
+        self
+    }
+
+    /// The same with table files of `file_bytes`. Flushes and compactions write in proportion to it.
+    #[must_use]
+    pub const fn with_file_bytes(mut self, file_bytes: usize) -> Self {
+        self.file_bytes = file_bytes;
         self
     }
 
@@ -136,15 +149,22 @@ const fn use_of(family: Family) -> Use {
     }
 }
 
+/// Sizes memtables, files, levels and compactions in RocksDB's default proportions.
+pub(super) fn size_files(options: &mut Options, file_bytes: usize) {
+    options.set_write_buffer_size(file_bytes);
+    options.set_target_file_size_base(file_bytes as u64);
+    options.set_max_bytes_for_level_base(4 * file_bytes as u64);
+    options.set_max_compaction_bytes((RocksMemory::COMPACTION_FILES * file_bytes) as u64);
+}
+
 fn of_family(family: Family, memory: &RocksMemory) -> Options {
     let kind = use_of(family);
     let mut options = Options::default();
-    options.set_write_buffer_size(64 * MIB);
+    size_files(&mut options, memory.file_bytes);
     options.set_max_write_buffer_number(3);
     // Ten families hold a block each as soon as they are written to.
     options.set_arena_block_size(256 * 1024);
     options.set_level_compaction_dynamic_level_bytes(true);
-    options.set_target_file_size_base(64 * MIB as u64);
     options.set_compression_type(DBCompressionType::Lz4);
     match kind {
         Use::Tiny => {}

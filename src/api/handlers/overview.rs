@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::{Right, Rights};
 use crate::call::Call;
+use crate::disk::Space;
 use crate::handlers::executions::group_name;
 use crate::handlers::{cluster, operations};
 use crate::problem::Error;
@@ -171,6 +172,15 @@ impl Look<'_> {
             );
         }
         let status = self.api.consensus.status();
+        let reserve = self.api.config.disk_reserve;
+        if let Some(free) = (self.api.free_bytes)()
+            && let Some(warning) = Space::of(free, reserve).warning(free, reserve)
+        {
+            add(
+                "disk",
+                format!("The disk of the leader, node {}, {warning}", status.id),
+            );
+        }
         for member in cluster::members(self.api, &status)
             .iter()
             .filter(|m| m.node != status.id)

@@ -129,3 +129,27 @@ async fn retries_that_would_hold_up_the_next_occurrence_are_warned_of() {
         assert_eq!(warnings.contains("retries_outlast_period"), warns, "{body}");
     }
 }
+
+#[tokio::test]
+async fn a_disk_that_runs_low_is_a_concern_before_work_is_rejected() {
+    let node = crate::testing::Node::leading();
+    // Its reserve is 1 MiB.
+    for (free, expected) in [
+        (3 << 19, None),
+        ((3 << 19) - 1, Some("is running low")),
+        ((1 << 20) - 1, Some("rejects new work with 507")),
+    ] {
+        node.free.store(free, std::sync::atomic::Ordering::SeqCst);
+        let overview = node.ask("GET", "/v1/overview", "").await.must(200).body;
+        let mut concerns = overview["concerns"].as_array().unwrap().iter();
+        let found = concerns.find(|concern| concern["condition"] == "disk");
+        assert_eq!(found.is_some(), expected.is_some(), "{overview}");
+        if let Some((concern, words)) = found.zip(expected) {
+            assert_eq!(concern["object"], "cluster");
+            assert!(
+                concern["detail"].as_str().unwrap().contains(words),
+                "{concern}"
+            );
+        }
+    }
+}

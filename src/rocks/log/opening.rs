@@ -15,6 +15,7 @@ use super::writer::{End, OnDisk};
 use super::{
     ENTRIES, META, PURGED, RocksLog, Shared, State, TAIL_BYTES, VOTE, family, fault, writer,
 };
+use crate::options::{RocksMemory, size_files};
 use punctual_base::fault::Fault;
 use punctual_store::log::LogStatus;
 use punctual_store::log::image::{Image, Placed};
@@ -24,14 +25,14 @@ use punctual_store::log::witness::{Loss, Witness};
 /// Entries checked at every start, besides those that apply will read anyway.
 const CHECKED_MAX: usize = 4_096;
 
-fn database_options() -> Options {
+fn database_options(file_bytes: usize) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_max_background_jobs(2);
     options.set_max_open_files(RocksLog::OPEN_FILES.into());
     options.set_bytes_per_sync(1 << 20);
-    options.set_max_total_wal_size(256 << 20);
+    options.set_max_total_wal_size(4 * file_bytes as u64);
     options.set_keep_log_file_num(4);
     // The default mode stops silently at the first damaged record; this one accepts only a short or zeroed last record.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
@@ -39,13 +40,15 @@ fn database_options() -> Options {
     options
 }
 
-fn entries_options() -> Options {
+fn entries_options(file_bytes: usize) -> Options {
     let mut options = Options::default();
-    options.set_write_buffer_size(64 << 20);
+    size_files(&mut options, file_bytes);
     options.set_max_write_buffer_number(3);
     options.set_compression_type(DBCompressionType::Lz4);
     // Entries are written once, read rarely and purged in whole files: compaction would be work for nothing.
-    options.set_level_zero_file_num_compaction_trigger(16);
+    // But only files below level 0 can be purged, and a small disk has no space for many that wait.
+    let is_small = file_bytes < RocksMemory::FILE_BYTES;
+    options.set_level_zero_file_num_compaction_trigger(if is_small { 4 } else { 16 });
     options.set_level_zero_slowdown_writes_trigger(64);
     options.set_level_zero_stop_writes_trigger(128);
     options
@@ -59,11 +62,15 @@ fn meta_options() -> Options {
 
 /// The database alone, made if missing.
 pub(super) fn database(data_dir: &Path) -> Result<DB, Fault> {
+    sized_database(data_dir, RocksMemory::FILE_BYTES)
+}
+
+fn sized_database(data_dir: &Path, file_bytes: usize) -> Result<DB, Fault> {
     let made = fs::create_dir_all(data_dir);
     made.map_err(|e| Fault::storage(format!("create {}", data_dir.display()), e))?;
     let path = data_dir.join("log");
     let open = || {
-        DB::open_cf_descriptors(&database_options(), &path, families())
+        DB::open_cf_descriptors(&database_options(file_bytes), &path, families(file_bytes))
             .map_err(|e| fault("open", e))
     };
     let opened = open();
@@ -75,9 +82,9 @@ pub(super) fn database(data_dir: &Path) -> Result<DB, Fault> {
     open()
 }
 
-fn families() -> [ColumnFamilyDescriptor; 2] {
+fn families(file_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
     [
-        ColumnFamilyDescriptor::new(ENTRIES, entries_options()),
+        ColumnFamilyDescriptor::new(ENTRIES, entries_options(file_bytes)),
         ColumnFamilyDescriptor::new(META, meta_options()),
     ]
 }
@@ -92,16 +99,16 @@ fn torn_tail(path: &Path, opened: &Result<DB, Fault>) -> Result<Option<TornTail>
     }
 }
 
-pub(super) fn open(data_dir: &Path) -> Result<RocksLog, Fault> {
-    open_intact(data_dir).map_err(|fault| match fault {
+pub(super) fn open(data_dir: &Path, file_bytes: usize) -> Result<RocksLog, Fault> {
+    open_intact(data_dir, file_bytes).map_err(|fault| match fault {
         // Whatever is damaged, others count on what it said.
         Fault::Corrupt(why) => Loss::of(why).into(),
         other => other,
     })
 }
 
-fn open_intact(data_dir: &Path) -> Result<RocksLog, Fault> {
-    let db = database(data_dir)?;
+fn open_intact(data_dir: &Path, file_bytes: usize) -> Result<RocksLog, Fault> {
+    let db = sized_database(data_dir, file_bytes)?;
     let (state, disk) = load(&db)?;
     let status = state.status();
     let witness = Witness::open(data_dir)?;
@@ -123,11 +130,11 @@ pub(super) fn survey(data_dir: &Path) -> Result<Option<LogStatus>, Fault> {
     if !path.is_dir() {
         return Ok(None);
     }
-    let mut options = database_options();
+    let mut options = database_options(RocksMemory::FILE_BYTES);
     options.create_if_missing(false);
     options.create_missing_column_families(false);
     let open = |options: &Options| {
-        DB::open_cf_descriptors_read_only(options, &path, families(), false)
+        DB::open_cf_descriptors_read_only(options, &path, families(RocksMemory::FILE_BYTES), false)
             .map_err(|e| fault("open for reading", e))
     };
     let mut opened = open(&options);

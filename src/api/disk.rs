@@ -1,0 +1,46 @@
+//! Judges the free space of a node's disk against its reserve.
+//!
+//! Callers: the overview, and the node's own watch over its disk.
+
+/// How much space is left; the worst last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Space {
+    /// At least one and a half times the reserve.
+    Enough,
+    /// Less than that.
+    Low,
+    /// Less than the reserve: a leader rejects new work.
+    Reserved,
+}
+
+impl Space {
+    /// Judges `free` bytes.
+    #[must_use]
+    pub const fn of(free: u64, reserve: u64) -> Self {
+        if free < reserve {
+            Self::Reserved
+        } else if free < reserve.saturating_add(reserve / 2) {
+            Self::Low
+        } else {
+            Self::Enough
+        }
+    }
+
+    /// The rest of a sentence whose subject is the disk; `None` if there is enough space.
+    #[must_use]
+    pub fn warning(self, free: u64, reserve: u64) -> Option<String> {
+        let (free, reserve) = (free >> 20, reserve >> 20);
+        let state = match self {
+            Self::Enough => return None,
+            Self::Low => format!(
+                "is running low: {free} MiB are free, and a leader rejects new work below disk_reserve ({reserve} MiB)"
+            ),
+            Self::Reserved => format!(
+                "has {free} MiB free, less than disk_reserve ({reserve} MiB), so a leader rejects new work with 507"
+            ),
+        };
+        Some(format!(
+            "{state}. Enlarge the disk, delete finished executions or shorten their retention"
+        ))
+    }
+}

@@ -1,0 +1,166 @@
+//! Fits a node to the size of its disk, and watches the free space.
+//!
+//! Callers: `node::run` and `node::assemble`.
+//! Invariant: the default reserve holds what flushes and a compaction may write after the last submission was accepted. On a small
+//! disk the buffers, table files and the kept Raft log shrink until it does.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::resources::free_bytes;
+use crate::config::ServeConfig;
+use punctual_api::disk::Space;
+use punctual_base::width;
+use punctual_raft::Consensus;
+use punctual_rocks::RocksMemory;
+
+/// Size of table files on the smallest disks.
+const FILE_BYTES_MIN: u64 = 2 << 20;
+/// What the Raft log may write at once, in files: two preallocated write-ahead logs, two flushes, and one for rounding up.
+const LOG_FILES: u64 = 5;
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How often a warning is repeated.
+const WARN_EVERY: Duration = Duration::from_secs(300);
+/// How often a node that is short of space replaces its snapshot although the free space does not shrink.
+const RELEASE_EVERY: Duration = Duration::from_secs(15);
+
+/// Size of the disk of `path`. Some network file systems report none.
+fn size_of_disk(path: &Path) -> Option<u64> {
+    let disk = nix::sys::statvfs::statvfs(path).ok()?;
+    Some(disk.blocks().saturating_mul(disk.fragment_size())).filter(|size| *size > 0)
+}
+
+/// Size of the table files of state and log on the disk of `path`.
+pub(super) fn file_bytes(path: &Path) -> usize {
+    width::to_usize(file_bytes_on(size_of_disk(path).unwrap_or(u64::MAX)))
+}
+
+fn file_bytes_on(disk: u64) -> u64 {
+    (disk / 128).clamp(FILE_BYTES_MIN, width::to_u64(RocksMemory::FILE_BYTES))
+}
+
+/// Fills in `disk_reserve`, and lowers the sizes that are at their defaults and too large for the disk of `path`.
+pub(super) fn fit(config: &mut ServeConfig, path: &Path) {
+    if let Some(disk) = size_of_disk(path) {
+        fit_to(config, disk);
+    }
+}
+
+fn fit_to(config: &mut ServeConfig, disk: u64) {
+    let (usual, file) = (ServeConfig::default(), file_bytes_on(disk));
+    let (store, snapshot) = (&mut config.store, &mut config.snapshot);
+    for (value, default, most) in [
+        (
+            &mut store.write_buffer_bytes,
+            usual.store.write_buffer_bytes,
+            2 * file,
+        ),
+        (&mut snapshot.log_bytes, usual.snapshot.log_bytes, disk / 32),
+        (
+            &mut snapshot.log_tail_bytes,
+            usual.snapshot.log_tail_bytes,
+            disk / 16,
+        ),
+    ] {
+        if *value == default {
+            *value = default.min(most.max(FILE_BYTES_MIN));
+        }
+    }
+    // A small disk gets a larger share than its own files need: a completed execution's payload is copied into history before
+    // a compaction frees the first copy.
+    let buffer = store.write_buffer_bytes;
+    let full_size = burst(
+        width::to_u64(RocksMemory::FILE_BYTES),
+        buffer.max(usual.store.write_buffer_bytes),
+    );
+    config.disk_reserve.get_or_insert(full_size.min(disk / 3));
+}
+
+/// What one compaction, two flushes of the state and the Raft log may write at the same time.
+fn burst(file: u64, write_buffer: u64) -> u64 {
+    (width::to_u64(RocksMemory::COMPACTION_FILES) + LOG_FILES) * file + 2 * write_buffer
+}
+
+/// Logs when free space runs low, and then frees what the node itself can. Runs until dropped.
+pub(super) async fn watch(path: PathBuf, reserve: u64, consensus: Arc<dyn Consensus>) {
+    let step = 2 * width::to_u64(file_bytes(&path));
+    let (mut logged, mut logged_at) = (Space::Enough, Instant::now());
+    let (mut released_at, mut most_free) = (Instant::now(), 0);
+    loop {
+        sleep(LOOK_EVERY).await;
+        let Some(free) = free_bytes(&path) else {
+            continue;
+        };
+        let space = Space::of(free, reserve);
+        // Getting worse is logged at once. Anything else waits, so that a disk at a threshold does not flood the log.
+        let is_due = logged != Space::Enough && logged_at.elapsed() >= WARN_EVERY;
+        if space > logged || is_due {
+            match space.warning(free, reserve) {
+                Some(warning) => {
+                    tracing::warn!(data_dir = %path.display(), "this node's disk {warning}");
+                }
+                None => tracing::info!("this node's disk has enough free space again"),
+            }
+            (logged, logged_at) = (space, Instant::now());
+        }
+        // The kept snapshot holds on to table files that compactions have replaced, and the log is purged only up to it.
+        most_free = free.max(most_free);
+        let has_shrunk = most_free - free >= step;
+        if space != Space::Enough && (has_shrunk || released_at.elapsed() >= RELEASE_EVERY) {
+            consensus.trigger_snapshot().await;
+            (released_at, most_free) = (Instant::now(), free);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_holds_what_flushes_and_a_compaction_write() {
+        for disk in [
+            300_000_000,
+            1 << 30,
+            4 << 30,
+            6 << 30,
+            8 << 30,
+            100 << 30,
+            1 << 44,
+        ] {
+            let mut config = ServeConfig::default();
+            fit_to(&mut config, disk);
+            let needed = burst(file_bytes_on(disk), config.store.write_buffer_bytes);
+            let reserve = config.disk_reserve.expect("filled in");
+            assert!((needed..=disk / 3).contains(&reserve), "{disk}: {reserve}");
+            let log = config.snapshot.log_bytes + config.snapshot.log_tail_bytes;
+            assert!(log <= disk / 10, "{disk}: {log}");
+        }
+    }
+
+    #[test]
+    fn a_large_disk_keeps_the_defaults() {
+        let (mut config, usual) = (ServeConfig::default(), ServeConfig::default());
+        fit_to(&mut config, 16 << 30);
+        assert_eq!(
+            (file_bytes_on(16 << 30), config.disk_reserve),
+            (64 << 20, Some(2 << 30))
+        );
+        assert_eq!(
+            (config.snapshot, config.store),
+            (usual.snapshot, usual.store)
+        );
+    }
+
+    #[test]
+    fn configured_sizes_are_kept() {
+        let text = "disk_reserve = 0\n[snapshot]\nlog_tail_bytes = \"100MiB\"\n";
+        let mut config = ServeConfig::parse(text).expect("a good file");
+        fit_to(&mut config, 300_000_000);
+        assert_eq!(config.disk_reserve, Some(0));
+        assert_eq!(config.snapshot.log_tail_bytes, 100 << 20);
+    }
+}
