@@ -5,6 +5,7 @@
 //! of series is bounded: routes, problem codes, members, and the first queues; no id of a schedule or execution is ever
 //! a label.
 
+pub mod aliases;
 pub mod control;
 mod node;
 
@@ -46,7 +47,7 @@ punctual_leader::metrics! {
             => "Page on 0: the node takes no part any more. Its log says why.";
         FreeBytes: Gauge "data_dir_free_bytes" Bytes []
             "Free space on the disk of the data directory."
-            => "Page below 10 %, or 5 GiB: below `disk_reserve` the leader takes no new work, and a node whose disk is full stops.";
+            => "Page below 10 %, or 5 GiB: below `disk_reserve` the leader takes no new work, and a node whose disk is full waits for space.";
         MemberLag: Gauge "raft_member_lag_entries" Count ["node"]
             "Log entries of the leader that a member does not have yet; the leader tells."
             => "Page when it grows for minutes: one more failure may stop the cluster. The member is down, cut off or too slow.";

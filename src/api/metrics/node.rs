@@ -43,6 +43,7 @@ impl Api {
         self.queue_figures(&mut all)?;
         self.schedule_figures(&mut all)?;
         self.control_figures(&mut all)?;
+        all.extend(super::aliases::of(&all));
         text_of(all).map_err(|_| Fault::invariant("metrics can be written").into())
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use crate::metrics::NodeMetric;
+use crate::metrics::aliases::AliasMetric;
 use crate::metrics::control::ControlMetric;
 use crate::tests::whole::{Nodes, reference};
 use punctual_leader::figures::LeaderMetric;
@@ -36,6 +37,7 @@ fn all() -> impl Iterator<Item = &'static Metric> {
     leader
         .chain(NodeMetric::ALL.iter().map(|row| row.metric()))
         .chain(ControlMetric::ALL.iter().map(|row| row.metric()))
+        .chain(AliasMetric::ALL.iter().map(|row| row.metric()))
 }
 
 fn kind(metric: &Metric) -> &'static str {
