@@ -43,6 +43,7 @@ mod metrics;
 mod nodes;
 mod notices;
 mod operations;
+mod operator_options;
 mod overlaps;
 mod overview;
 mod plan_policies;

@@ -195,7 +195,8 @@ bounds! {
     CALLS_IN_FLIGHT: 1 ..= 500 "items", "Concurrent calls to providers: any `max_in_flight`, and all together.";
     STEP_ATTEMPTS: 0 ..= 25 "items", "Calls to a provider for one step.";
     FLAPS: 0 ..= 3 "items", "Automatic repairs of a resource within an hour; then it is quarantined.";
-    OPERATION_RATE: 1 ..= 1_000 "items", "Things that an operation deals with in a second.";
+    OPERATION_RATE: 1 ..= 10_000 "items", "Things that an operation deals with in a second.";
+    DEAD_LETTERS_KEPT: 1 ..= 100_000 "items", "Dead letter limit of a queue, for each tenant.";
     RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation, a brake or what is resumed comes up to full speed.";
     AFTER: 0 ..= 100 "items", "Executions that one execution waits for.";
     DEPENDENTS: 0 ..= 32 "items", "Executions that wait for one execution.";
@@ -263,6 +264,7 @@ fields! {
         expires_in: TOKEN_LIFE_MS,
     }
     DeadLetterChoice { execution_ids: BATCH_ITEMS, }
+    DeadLetterLimit { max: DEAD_LETTERS_KEPT, }
     FailItem { retry_in_ms: BACKOFF_MS, }
     FailLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
     Feed { retention: RETENTION_MS, }

@@ -11,7 +11,7 @@ use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::AuditFilter;
-use punctual_wire::AuditRecord;
+use punctual_wire::{AuditRecord, AuditRecordAdded, Extended};
 
 /// Verbs of `audit`.
 #[derive(Debug, Subcommand)]
@@ -67,19 +67,29 @@ pub(super) async fn run(
             page_size: Some(size),
             cursor,
         };
-        async move { client.list_audit(&filter).await }
+        async move { client.list_audit_extended(&filter).await }
     };
     let headings = ["AT", "WHO", "ACTION", "TENANT", "ID", "WHY"];
-    paging::list(&list.page, output, &headings, fetch, |r: &AuditRecord| {
-        vec![
-            shown(Some(r.at)),
-            r.actor.clone(),
-            r.action.clone(),
-            r.tenant.clone().unwrap_or_default(),
-            r.id.clone(),
-            r.reason.clone().unwrap_or_default(),
-        ]
-    })
+    paging::list(
+        &list.page,
+        output,
+        &headings,
+        fetch,
+        |record: &Extended<AuditRecord, AuditRecordAdded>| {
+            let r = &record.base;
+            vec![
+                shown(Some(r.at)),
+                r.actor.clone(),
+                r.action.clone(),
+                r.tenant.clone().unwrap_or_default(),
+                match &record.added.filter {
+                    Some(filter) => format!("{} {filter}", r.id),
+                    None => r.id.clone(),
+                },
+                r.reason.clone().unwrap_or_default(),
+            ]
+        },
+    )
     .await?;
     Ok(Code::Ok)
 }

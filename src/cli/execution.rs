@@ -155,6 +155,9 @@ pub(super) struct Submit {
     /// If one does: reject (default), return_existing, replace, or buffer_one to run once more after it.
     #[arg(long, value_name = "WHAT")]
     on_conflict: Option<String>,
+    /// Replace the execution with this unique key that has not started. If one is running, this one runs after it.
+    #[arg(long, requires = "unique_key", conflicts_with = "on_conflict")]
+    keep_latest: bool,
     #[command(flatten)]
     placement: PlacementArgs,
     /// A label, name=value; may be given several times.
@@ -330,7 +333,10 @@ async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code
     body.set_in("unique", "on_conflict", submit.on_conflict);
     submit.placement.lay_over(&mut body);
     body.add_pairs("labels", &submit.labels);
-    let answer = client.submit_execution(&body, submit.dry_run).await?;
+    let answer = match submit.keep_latest {
+        true => client.submit_latest(&body, submit.dry_run).await?,
+        false => client.submit_execution(&body, submit.dry_run).await?,
+    };
     super::http_call::show_warnings(&answer, output);
     if let Some(wait) = submit.wait {
         let id = answer.value.execution_id.clone();

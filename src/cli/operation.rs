@@ -193,6 +193,9 @@ pub(super) struct Range {
     /// sequence.
     #[arg(long, value_name = "POLICY", value_parser = super::schedule::word::<Overlap>)]
     overlap: Option<Overlap>,
+    /// Run only the times that have not succeeded and are not still open.
+    #[arg(long)]
+    skip_succeeded: bool,
     #[command(flatten)]
     care: Care,
 }
@@ -259,8 +262,19 @@ pub(super) async fn backfill(
         canary: care.canary,
         max_failed: care.max_failed,
     };
-    let answer = client.backfill_schedule(&range.schedule, &body, care.dry_run);
-    follow(answer.await?, care.wait, client, output).await
+    let answer = match range.skip_succeeded {
+        true => {
+            client
+                .backfill_gaps(&range.schedule, &body, care.dry_run)
+                .await?
+        }
+        false => {
+            client
+                .backfill_schedule(&range.schedule, &body, care.dry_run)
+                .await?
+        }
+    };
+    follow(answer, care.wait, client, output).await
 }
 
 /// Runs the dead letters that match again.

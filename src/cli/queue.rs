@@ -56,6 +56,17 @@ pub(super) enum Verb {
         /// Queue name.
         queue: String,
     },
+    /// Limit how many dead letters each tenant keeps in a queue. The oldest are deleted.
+    LimitDeadLetters {
+        /// Queue name.
+        queue: String,
+        /// Maximum number of dead letters for each tenant.
+        #[arg(long, value_name = "N", required_unless_present = "none")]
+        max: Option<u64>,
+        /// Remove the limit.
+        #[arg(long, conflicts_with = "max")]
+        none: bool,
+    },
     /// Show a queue's depth, its oldest due execution and each tenant's share.
     Stats {
         /// Queue name.
@@ -129,6 +140,14 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::Explain { queue } => {
             let answer = client.explain_queue(&queue).await?;
             output.answer(&answer, |e| explain::show(e, output));
+        }
+        Verb::LimitDeadLetters { queue, max, .. } => {
+            let answer = client.put_dead_letter_limit(&queue, max).await?;
+            let line = match max {
+                Some(max) => format!("{queue} keeps at most {max} dead letters for each tenant"),
+                None => format!("{queue} has no dead letter limit"),
+            };
+            output.answer(&answer, |_| output.line(&line));
         }
         Verb::Stats { queue } => stats(&queue, client, output).await?,
     }
@@ -249,14 +268,28 @@ fn backlog(b: &Backlog) -> String {
     )
 }
 
+/// The limit and the removals; empty if there are none.
+fn dead_letters(stats: &punctual_wire::DeadLetterStats) -> String {
+    let limit = stats
+        .max
+        .map(|max| format!("at most {max} for each tenant"));
+    let removed = stats.last_removed_at.map(|at| {
+        let (expired, dropped, at) = (stats.expired, stats.dropped, shown(Some(at)));
+        format!("{expired} expired, {dropped} dropped by the limit, last at {at}")
+    });
+    Vec::from_iter(limit.into_iter().chain(removed)).join("; ")
+}
+
 async fn stats(queue: &str, client: &Client, output: &Output) -> Result<(), Failure> {
-    let answer = client.queue_stats(queue).await?;
-    output.answer(&answer, |s| {
+    let answer = client.queue_stats_extended(queue).await?;
+    output.answer(&answer, |stats| {
+        let s = &stats.base;
         output.record(&[
             ("queue", s.queue.clone()),
             ("open", backlog(&s.backlog)),
             ("oldest due", shown(s.oldest_due_at)),
             ("waited", s.oldest_wait_ms.map(millis).unwrap_or_default()),
+            ("dead letters", dead_letters(&stats.added.dead_letters)),
         ]);
         let rows: Vec<_> = s
             .tenants

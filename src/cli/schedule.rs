@@ -38,10 +38,13 @@ pub(super) enum Verb {
     },
     /// List schedules by name. States are active, paused and completed.
     List(ListArgs),
-    /// Delete a schedule. Its executions are kept.
+    /// Delete a schedule. Its open executions continue unless you pass --cancel-open.
     Delete {
         /// Schedule name.
         schedule: String,
+        /// Also cancel its open executions. Running ones are asked to stop; `--cancel-open=now` ends their leases at once.
+        #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_missing_value = "request", value_parser = word::<punctual_wire::CancelMode>)]
+        cancel_open: Option<punctual_wire::CancelMode>,
         /// Fail unless the current revision is this one.
         #[arg(long, value_name = "REVISION")]
         if_revision: Option<String>,
@@ -61,7 +64,7 @@ pub(super) enum Verb {
     Resume(Resume),
     /// Run a schedule now.
     Trigger(Trigger),
-    /// Run a schedule for each of its times in a past range, whether or not they already ran.
+    /// Run a schedule for each of its times in a past range. Times that already ran run again, unless you pass --skip-succeeded.
     Backfill(operation::Range),
     /// Explain why a schedule fires or not, and why its open executions have not started.
     Explain {
@@ -146,13 +149,9 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::List(list) => self::list(list, client, output).await?,
         Verb::Delete {
             schedule,
+            cancel_open,
             if_revision,
-        } => {
-            let answer = client
-                .delete_schedule(&schedule, if_revision.as_deref())
-                .await?;
-            output.answer(&answer, |_| output.line(&format!("deleted {schedule}")));
-        }
+        } => delete(&schedule, cancel_open, if_revision, client, output).await?,
         Verb::Pause {
             schedule,
             reason,
@@ -200,6 +199,26 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         }
     }
     Ok(Code::Ok)
+}
+
+async fn delete(
+    schedule: &str,
+    cancel_open: Option<punctual_wire::CancelMode>,
+    revision: Option<String>,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let revision = revision.as_deref();
+    let answer = match cancel_open {
+        Some(mode) => {
+            client
+                .delete_schedule_and_cancel(schedule, revision, mode)
+                .await?
+        }
+        None => client.delete_schedule(schedule, revision).await?,
+    };
+    output.answer(&answer, |_| output.line(&format!("deleted {schedule}")));
+    Ok(())
 }
 
 async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Failure> {

@@ -68,6 +68,22 @@ impl Client {
         made.require(has_id, "an execution id")
     }
 
+    /// [`Client::submit_execution`] for a `body` with a unique key and no other `on_conflict` than `buffer_one`.
+    /// It replaces the execution with its key that has not started, so the latest payload runs next.
+    ///
+    /// # Errors
+    /// As [`Client::submit_execution`].
+    pub async fn submit_latest<B: Serialize + ?Sized + Sync>(
+        &self,
+        body: &B,
+        dry_run: bool,
+    ) -> Result<Answer<Execution>, Error> {
+        let call = Self::with_body(Method::Post, self.tenant_path("executions"), body)?;
+        let call = call.query("keep_latest", Some(true));
+        self.call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
     /// Submits one execution and answers only its id, which costs the server less.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! What lists have in common, and the audit log.
 
 use super::{Answer, Call, Client, Error, Method};
-use punctual_wire::{AuditLink, AuditRecord, Page};
+use punctual_wire::{AuditLink, AuditRecord, AuditRecordAdded, Extended, Page};
 
 /// Which schedules or executions a list shows.
 #[derive(Clone, Debug, Default)]
@@ -82,12 +82,26 @@ impl Client {
         &self,
         filter: &AuditFilter,
     ) -> Result<Answer<Page<AuditRecord>>, Error> {
-        let call = paged("/v1/audit", filter.page_size, filter.cursor.as_deref())
-            .query("tenant", filter.tenant.as_deref())
-            .query("object", filter.object.as_deref())
-            .query("id", filter.id.as_deref())
-            .query("since", filter.since.as_deref())
-            .query("until", filter.until.as_deref());
-        self.call(call).await
+        self.call(audit_call(filter)).await
     }
+
+    /// [`Client::list_audit`] with the filters of bulk operations.
+    ///
+    /// # Errors
+    /// As [`Client::list_audit`].
+    pub async fn list_audit_extended(
+        &self,
+        filter: &AuditFilter,
+    ) -> Result<Answer<Page<Extended<AuditRecord, AuditRecordAdded>>>, Error> {
+        self.call(audit_call(filter)).await
+    }
+}
+
+fn audit_call(filter: &AuditFilter) -> Call {
+    paged("/v1/audit", filter.page_size, filter.cursor.as_deref())
+        .query("tenant", filter.tenant.as_deref())
+        .query("object", filter.object.as_deref())
+        .query("id", filter.id.as_deref())
+        .query("since", filter.since.as_deref())
+        .query("until", filter.until.as_deref())
 }

@@ -48,6 +48,22 @@ impl Client {
             .await
     }
 
+    /// [`Client::backfill_schedule`] for the times that have not succeeded and are not open.
+    ///
+    /// # Errors
+    /// As there; also 422 `invalid_request` if the range reaches back beyond the retention of successful executions.
+    pub async fn backfill_gaps(
+        &self,
+        schedule: &str,
+        body: &Backfill,
+        dry_run: bool,
+    ) -> Result<Answer<Operation>, Error> {
+        let path = self.tenant_path(&format!("schedules/{}:backfill", segment(schedule)));
+        let call = Self::with_body(Method::Post, path, body)?.query("skip_succeeded", Some(true));
+        self.call(call.query("dry_run", dry_run.then_some(true)))
+            .await
+    }
+
     /// An operation with its progress.
     ///
     /// # Errors

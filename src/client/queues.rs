@@ -5,7 +5,9 @@ use serde::Serialize;
 use super::lists::paged;
 use super::schedules::conditional;
 use super::{Answer, Client, Error, Method, PutCondition, segment};
-use punctual_wire::{Explanation, Page, Pause, Queue, QueueStats};
+use punctual_wire::{
+    DeadLetterLimit, Explanation, Extended, Page, Pause, Queue, QueueStats, QueueStatsAdded,
+};
 
 fn queue_path(queue: &str, rest: &str) -> String {
     format!("/v1/queues/{}{rest}", segment(queue))
@@ -55,6 +57,35 @@ impl Client {
     /// [`Error::Problem`]: 404 `queue_not_found`.
     pub async fn queue_stats(&self, queue: &str) -> Result<Answer<QueueStats>, Error> {
         self.read(queue_path(queue, "/stats")).await
+    }
+
+    /// [`Client::queue_stats`] with the queue's dead letter limit and removal counts.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `queue_not_found`.
+    pub async fn queue_stats_extended(
+        &self,
+        queue: &str,
+    ) -> Result<Answer<Extended<QueueStats, QueueStatsAdded>>, Error> {
+        self.read(queue_path(queue, "/stats")).await
+    }
+
+    /// Limits how many dead letters each tenant keeps in a queue; the server deletes the oldest. `None` removes the limit.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `queue_not_found`; 422 `invalid_request` for a limit out of range.
+    pub async fn put_dead_letter_limit(
+        &self,
+        queue: &str,
+        max: Option<u64>,
+    ) -> Result<Answer<DeadLetterLimit>, Error> {
+        let path = queue_path(queue, "/dead-letter-limit");
+        self.call(Self::with_body(
+            Method::Put,
+            path,
+            &DeadLetterLimit::new(max),
+        )?)
+        .await
     }
 
     /// What the ready work of a queue waits for.

@@ -5,8 +5,9 @@ use serde::Serialize;
 use super::lists::paged;
 use super::{Answer, Call, Client, Error, Items, ListFilter, Method, segment};
 use punctual_wire::{
-    Explanation, Generation, NextOccurrences, OccurrenceRecord, Page, PauseSchedule, PreviewResult,
-    ResumeResult, ResumeSchedule, Schedule, ScheduleBatchResult, TriggerResult, TriggerSchedule,
+    CancelMode, Explanation, Generation, NextOccurrences, OccurrenceRecord, Page, PauseSchedule,
+    PreviewResult, ResumeResult, ResumeSchedule, Schedule, ScheduleBatchResult, TriggerResult,
+    TriggerSchedule,
 };
 
 /// Under which condition a PUT is done.
@@ -131,6 +132,22 @@ impl Client {
         revision: Option<&str>,
     ) -> Result<Answer<serde_json::Value>, Error> {
         let call = Call::new(Method::Delete, self.schedule_path(schedule, ""))
+            .header("if-match", revision.map(quoted));
+        self.call(call).await
+    }
+
+    /// Deletes a schedule and cancels its open executions in the same step. `mode` says how running ones end.
+    ///
+    /// # Errors
+    /// As [`Client::delete_schedule`].
+    pub async fn delete_schedule_and_cancel(
+        &self,
+        schedule: &str,
+        revision: Option<&str>,
+        mode: CancelMode,
+    ) -> Result<Answer<serde_json::Value>, Error> {
+        let call = Call::new(Method::Delete, self.schedule_path(schedule, ""))
+            .query("cancel_open", Some(mode.as_str()))
             .header("if-match", revision.map(quoted));
         self.call(call).await
     }

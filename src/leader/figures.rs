@@ -48,6 +48,9 @@ crate::metrics! {
         Removed: Counter "executions_removed_total" Count ["queue" "state"]
             "Final executions that left history because their retention was over."
             => "With state `dead_lettered`: nobody has looked at them in time.";
+        PruningBacklog: Gauge "history_pruning_backlog_seconds" Seconds []
+            "How long the history that the leader is pruning has been past its retention; 0 when pruning has caught up."
+            => "Above 10 minutes and growing: executions finish faster than they are pruned, so the disk fills. Check disk and CPU load.";
         Lateness: Histogram "lateness_seconds" Seconds ["queue" "tenant"]
             "From the due time of an execution to its first lease."
             => "High while `punctual_leader_claims_waiting` is 0: there are too few workers.";

@@ -259,6 +259,8 @@ pub(super) struct Office {
     /// On the runtime's clock, so that a development clock that leaps takes history along.
     next_retention: Millis,
     retention_resume: Option<Resume>,
+    /// When the sweep of dead letters runs next, and the key at which its grouping continues.
+    next_dead_letters: (Instant, Vec<u8>),
     sweeping: bool,
     next_pause_end: Option<Timestamp>,
     pace: Pace,
@@ -318,6 +320,7 @@ impl Office {
             next_watermarks: begin,
             next_retention: Millis::ZERO,
             retention_resume: None,
+            next_dead_letters: (begin, Vec::new()),
             sweeping: false,
             next_pause_end: Some(now),
             pace: Pace::new(),

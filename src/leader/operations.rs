@@ -5,6 +5,7 @@
 //! Invariant: what was created, changed by a person or dead-lettered after the operation was made is not found, nor what came into
 //! a state of its filter since.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::rules::Rules;
@@ -17,7 +18,7 @@ use punctual_calendar::planner::{self, CatchUp};
 use punctual_model::command::Expect;
 use punctual_model::command::executions::{CancelExecution, DeleteExecution, ReplayExecution};
 use punctual_model::command::operations::{
-    BackfillOccurrence, ITEMS_MAX, OperationItem, StepOperation, UpdateSchedule,
+    BackfillOccurrence, ITEMS_MAX, OperationItem, StepOperation, UpdateSchedule, items_max,
 };
 use punctual_model::command::schedules::{DeleteSchedule, PauseSchedule, ResumeSchedule};
 use punctual_model::execution::ExecutionState;
@@ -104,10 +105,16 @@ pub fn count(replica: &Replica, tenant: TenantNo, spec: &OperationSpec) -> Resul
     Ok(count)
 }
 
-/// Counts the nominal times in a range, up to `most` of them and one more.
+/// Counts the nominal times in a range that are not `left_out`, up to `most` of them and one more.
 #[must_use]
-pub fn count_times(rule: &Compiled, range: BackfillRange, most: u64) -> Count {
+pub fn count_times(
+    rule: &Compiled,
+    range: BackfillRange,
+    left_out: &BTreeSet<Timestamp>,
+    most: u64,
+) -> Count {
     let times = times_of(rule, range, range.from.minus(Millis(1)));
+    let times = times.filter(|at| !left_out.contains(at));
     let mut count = Count::default();
     for at in times.take(width::to_usize(most.saturating_add(1))) {
         count.matched += 1;
@@ -260,7 +267,7 @@ pub fn next_step(
     let size = Size {
         bytes: STEP_BYTES,
         payloads: true,
-        ..Size::of(batch(row, now))
+        ..Size::of(making.batch())
     };
     let page = search.page(&row.cursor, size, || true)?;
     let count = page.items.len();
@@ -279,13 +286,6 @@ pub fn next_step(
         (None, false) => return Ok(None),
     };
     Ok(Some(making.step(items, next)))
-}
-
-/// How many items the next step has: what the rate allows in a tenth of a second, and what there is room for.
-fn batch(row: &Operation, now: Timestamp) -> usize {
-    let by_rate = width::to_usize(row.rate_at(now).div_ceil(10).into());
-    let room = usize::try_from(row.room()).unwrap_or(usize::MAX);
-    by_rate.min(room).clamp(1, ITEMS_MAX)
 }
 
 /// What items are made with.
@@ -323,6 +323,19 @@ impl<'a> Making<'a> {
             items,
             next,
         }
+    }
+
+    /// How many items the next step has: what the rate allows in a tenth of a second, and what there is room for.
+    fn batch(&self) -> usize {
+        use OperationAction::{Cancel, Discard, Replay};
+        let by_rate = width::to_usize(self.row.rate_at(self.now).div_ceil(10).into());
+        let room = usize::try_from(self.row.room()).unwrap_or(usize::MAX);
+        let most = match self.row.spec.action {
+            // Their items are small, and `STEP_BYTES` covers all that they write.
+            Cancel | Discard | Replay => items_max(self.replica.resident().cluster.level()),
+            _ => ITEMS_MAX,
+        };
+        by_rate.min(room).clamp(1, most)
     }
 
     fn rule(&self, schedule: &Schedule, status: &ScheduleStatus) -> Option<Arc<Compiled>> {
@@ -401,7 +414,7 @@ impl<'a> Making<'a> {
             OperationAction::UpdateSchedules => {
                 OperationItem::Update(UpdateSchedule { tenant, id, expect })
             }
-            _ => OperationItem::Delete(DeleteSchedule { tenant, id, expect }),
+            _ => OperationItem::Delete(DeleteSchedule::new(tenant, id, expect)),
         })
     }
 
@@ -427,13 +440,30 @@ impl<'a> Making<'a> {
             Ok(cursor) => Timestamp::from_millis(i64::from_be_bytes(cursor)),
             Err(_) => range.from.minus(Millis(1)),
         };
-        let most = if runs_alone {
-            1
+        let most = if runs_alone { 1 } else { self.batch() };
+        let window = if range.skip_succeeded {
+            STEP_ROWS
         } else {
-            batch(self.row, self.now)
+            most
         };
-        let mut times = times_of(&rule, range, after);
-        let items = times.by_ref().take(most).map(|nominal_at| {
+        let times: Vec<_> = times_of(&rule, range, after).take(window).collect();
+        let settled = match (times.first(), times.last()) {
+            (Some(first), Some(last)) if range.skip_succeeded => {
+                let span = *first..last.plus(Millis(1));
+                Listing::of(self.replica).succeeded_or_open(self.row.tenant, &schedule.id, &span)?
+            }
+            _ => BTreeSet::new(),
+        };
+        let wanted = times.iter().copied().filter(|at| !settled.contains(at));
+        let wanted: Vec<_> = wanted.take(most).collect();
+        let reached = if wanted.len() == most {
+            wanted.last()
+        } else {
+            times.last()
+        };
+        let reached = reached.filter(|at| times_of(&rule, range, **at).next().is_some());
+        let next = reached.map(|at| at.millis().to_be_bytes().to_vec());
+        let items = wanted.into_iter().map(|nominal_at| {
             OperationItem::Backfill(BackfillOccurrence {
                 tenant: self.tenant.clone(),
                 id: schedule.id.clone(),
@@ -442,8 +472,6 @@ impl<'a> Making<'a> {
                 overlap: range.overlap,
             })
         });
-        let items: Vec<_> = items.collect();
-        let next = times.next().and(items.last().map(OperationItem::place));
-        Ok(Some(self.step(items, next)))
+        Ok(Some(self.step(items.collect(), next)))
     }
 }

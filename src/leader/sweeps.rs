@@ -7,6 +7,8 @@
 //! 2. Chosen ids are forgotten with the rows they point at, in bounded steps; a failover in the middle leaves a pointer
 //!    to an absent row, which counts as absent too.
 
+pub mod dead_letters;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -16,7 +18,8 @@ use punctual_base::ids::{QueueNo, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{
-    AdminCommand, AdvanceRetention, AdvanceWatermarks, PauseScope, PromoteParked, PutKey, SetPause,
+    AdminCommand, AdvanceRetention, AdvanceWatermarks, MaintainDeadLetters, PauseScope,
+    PromoteParked, PutKey, SetPause,
 };
 use punctual_model::command::control::EndHolds;
 use punctual_model::due::{DueEntry, Level};
@@ -60,8 +63,12 @@ pub struct Swept {
     pub removed: Removed,
     /// Where the sweep of retention goes on at once.
     pub resume: Option<Resume>,
-    /// It was the sweep of retention (else of watermarks).
+    /// How long the history at `resume` has been past its retention.
+    pub backlog: Millis,
+    /// It was the sweep of retention.
     pub retention: bool,
+    /// It was the sweep of dead letters, which goes on like this.
+    pub dead_letters: Option<dead_letters::Next>,
 }
 
 /// Checks how far the watermarks may rise. `floors`: what memory allows, by level. Blocks on the disk.
@@ -151,6 +158,8 @@ pub fn check_retention(
             // Its whole bucket is absent from now on; the ids that are left in it are forgotten in the next step.
             let next = bucket_of(&key).map_or(kept, |bucket| bucket.saturating_add(1));
             classes.push((class.0, next.min(first)));
+            let ended = Timestamp::MIN.plus(Millis(class.width().0.saturating_mul(next.into())));
+            swept.backlog = now.since(ended.plus(class.span()));
             swept.resume = Some((class, key));
             break;
         }
@@ -167,7 +176,23 @@ pub fn check_retention(
     if moves || command.idempotency_from.is_some() {
         swept.commands.push(AdminCommand::AdvanceRetention(command));
     }
+    let notice = expired_dead_letters(&swept.removed).filter(|_| cluster.level() >= 3);
+    swept.commands.extend(notice);
     Ok(swept)
+}
+
+/// The command that counts expired dead letters on their queues.
+fn expired_dead_letters(removed: &Removed) -> Option<AdminCommand> {
+    let dead = removed
+        .iter()
+        .filter(|((_, state), _)| *state == ExecutionState::DeadLettered);
+    let expired: Vec<_> = dead.map(|((queue, _), count)| (*queue, *count)).collect();
+    (!expired.is_empty()).then(|| {
+        AdminCommand::MaintainDeadLetters(MaintainDeadLetters {
+            expired,
+            ..MaintainDeadLetters::default()
+        })
+    })
 }
 
 fn idempotency_from(cluster: &ClusterState, now: Timestamp) -> Option<u32> {

@@ -3,6 +3,7 @@
 mod brakes;
 mod claims;
 mod clocks;
+mod dead_letters;
 mod failover;
 mod fairness;
 mod firing;

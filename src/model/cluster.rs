@@ -59,6 +59,8 @@ pub struct ClusterState {
     pub replan_to: Revision,
     /// Every schedule follows the changes up to this one.
     pub replanned: Revision,
+    /// The leader has added the dead letters from before feature level 2 to their groups.
+    pub dead_letters_grouped: bool,
 }
 
 impl ClusterState {
@@ -122,6 +124,7 @@ impl Default for ClusterState {
             troubled: Vec::new(),
             corrections: Corrections::default(),
             retiming: false,
+            dead_letters_grouped: false,
         }
     }
 }

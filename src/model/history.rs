@@ -72,7 +72,8 @@ pub struct AuditRecord {
     pub request_id: Option<String>,
     /// Verb and noun, such as `schedule.pause`.
     pub action: String,
-    /// Name of the object (`tenant/schedule`, `queue`, …).
+    /// Name of the object (`tenant/schedule`, `queue`, …). From feature level 3 on, `operation.create` appends a space and
+    /// [`OperationSpec::summary`](crate::operation::OperationSpec::summary).
     pub target: String,
 }
 

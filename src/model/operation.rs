@@ -59,6 +59,8 @@ pub struct BackfillRange {
     pub to: Timestamp,
     /// Instead of the schedule's own policy. Under any but `Allow` they run one after the other.
     pub overlap: Option<Overlap>,
+    /// Leave out the times that have a successful or an open execution.
+    pub skip_succeeded: bool,
 }
 
 /// What an update gives each schedule; `None`: that stays. Nothing here moves an occurrence, so apply needs no plan for it.
@@ -94,6 +96,46 @@ pub struct OperationSpec {
     pub ramp: Millis,
     /// What an update changes.
     pub changes: Option<ScheduleChanges>,
+}
+
+impl OperationSpec {
+    /// The action and its filter as one line for the audit log, such as `replay queue="mail" kind="welcome"`.
+    ///
+    /// Apply stores this text, so a change to it needs a new feature level.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let filter = &self.selection;
+        let states: Vec<_> = filter.states.iter().map(|state| state.as_str()).collect();
+        let label = |(name, value): &(String, Option<String>)| match value {
+            Some(value) => format!("{name}={value}"),
+            None => name.clone(),
+        };
+        let skips = self.range.is_some_and(|range| range.skip_succeeded);
+        let parts = [
+            ("state", (!states.is_empty()).then(|| states.join(","))),
+            (
+                "schedule",
+                filter.schedule.as_ref().map(ToString::to_string),
+            ),
+            ("queue", filter.queue.clone()),
+            ("kind", filter.kind.clone()),
+            ("label", filter.label.as_ref().map(label)),
+            ("group", filter.group.map(|group| format!("{group:016x}"))),
+            ("due_from", filter.due_from.map(|at| at.to_string())),
+            ("due_to", filter.due_to.map(|at| at.to_string())),
+            ("operation", filter.operation.map(|id| id.to_string())),
+            ("from", self.range.map(|range| range.from.to_string())),
+            ("to", self.range.map(|range| range.to.to_string())),
+            ("skip_succeeded", skips.then(|| "true".to_owned())),
+        ];
+        let mut line = self.action.as_str().to_owned();
+        for (name, value) in parts {
+            // Not `{:?}`: its escapes follow the compiler's Unicode tables, which differ between builds.
+            let escaped = value.map(|text| text.replace('\\', "\\\\").replace('"', "\\\""));
+            line.extend(escaped.map(|text| format!(" {name}=\"{text}\"")));
+        }
+        line
+    }
 }
 
 /// What the deletion of a tenant remembers.
@@ -299,6 +341,16 @@ mod tests {
             tried,
             failed,
         }
+    }
+
+    #[test]
+    fn the_summary_quotes_each_part_of_the_filter() {
+        let mut spec = operation(0, Tally::default()).spec;
+        assert_eq!(spec.summary(), "replay");
+        spec.selection.kind = Some("mail".into());
+        spec.selection.label = Some(("team".into(), Some(r#"a" queue="b\"#.into())));
+        let expected = r#"replay kind="mail" label="team=a\" queue=\"b\\""#;
+        assert_eq!(spec.summary(), expected);
     }
 
     #[test]

@@ -69,6 +69,21 @@ pub struct Queue {
     pub revision: Revision,
     /// GCRA state of `rate`: theoretical arrival time in nanoseconds since the epoch.
     pub rate_tat_ns: u64,
+    /// Its dead letter limit and removal counts. Outside `spec`, so that a client that does not know the limit cannot erase it.
+    pub dead_letters: Option<DeadLetterState>,
+}
+
+/// The dead letter limit of a queue, and how many dead letters the server removed from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetterState {
+    /// Most dead letters that each tenant keeps in the queue; `None`: no limit.
+    pub max: Option<u64>,
+    /// Removed because their retention ended.
+    pub expired: u64,
+    /// Removed because of `max`.
+    pub dropped: u64,
+    /// Log time of the latest removal of either kind.
+    pub last_removed_at: Option<Timestamp>,
 }
 
 /// What is left of a deleted queue: its name, for executions in history that ran in it.

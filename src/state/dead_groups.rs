@@ -62,6 +62,13 @@ pub(super) fn enter(
 
 fn add(row: &mut DeadGroup, done: &FinalExecution) {
     let now = done.finished_at;
+    // Only dead letters from before feature level 2 are counted out of order.
+    if row.count > 0 && now < row.last_at {
+        row.count = row.count.saturating_add(1);
+        row.run_count = row.run_count.saturating_add(u64::from(now >= row.run_from));
+        row.first_at = row.first_at.min(now);
+        return;
+    }
     if row.count == 0 {
         row.first_at = now;
     }

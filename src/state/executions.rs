@@ -17,6 +17,7 @@ use crate::apply::{Apply, Verdict};
 use crate::context::{Context, Counted};
 use crate::dead_groups;
 use crate::dependencies;
+use crate::history::Place;
 use crate::operations;
 use crate::prefetch::Rows;
 use crate::quotas;
@@ -29,7 +30,8 @@ use punctual_model::command::executions::DeleteExecution;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::due::DueKind;
 use punctual_model::execution::{
-    Cause, Execution, ExecutionState, INLINE_PAYLOAD_MAX, OccurrenceRef, StoredPayload,
+    Cause, Execution, ExecutionState, FinalExecution, INLINE_PAYLOAD_MAX, OccurrenceRef,
+    StoredPayload,
 };
 use punctual_model::history::{ChosenId, UniqueHolder};
 use punctual_model::schedule::JobTemplate;
@@ -227,6 +229,26 @@ fn store_apart(context: &mut Context<'_>, execution: &mut Execution) -> Result<(
     Ok(())
 }
 
+/// Removes a final execution from history, from its group of dead letters and from the chosen ids.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(super) fn erase_final(
+    context: &mut Context<'_>,
+    done: &FinalExecution,
+    (class, bucket): Place,
+) -> Result<(), Fault> {
+    let (tenant, id) = (done.execution.tenant, &done.execution.id);
+    context.delete(
+        Family::History,
+        keys::final_execution(class, bucket, tenant, id),
+    );
+    if done.execution.chosen_id {
+        context.delete(Family::Keys, keys::pointer(id, tenant));
+    }
+    dead_groups::leave(context, done, (class, bucket))
+}
+
 /// Deletes a final execution: its history row and the pointer of a chosen id. Its ledger row stays.
 impl Apply for DeleteExecution {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
@@ -253,12 +275,7 @@ impl Apply for DeleteExecution {
         if self.dead_only && state != ExecutionState::DeadLettered {
             return Ok(Err(Refusal::NotDeadLettered { state }));
         }
-        let key = keys::final_execution(class, bucket, tenant, &self.id);
-        context.delete(Family::History, key);
-        dead_groups::leave(context, &done, (class, bucket))?;
-        if done.execution.chosen_id {
-            context.delete(Family::Keys, keys::pointer(&self.id, tenant));
-        }
+        erase_final(context, &done, (class, bucket))?;
         let target = context.execution_name(tenant, &self.id);
         let action = match self.dead_only {
             true => "execution.discard",

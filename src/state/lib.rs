@@ -40,6 +40,7 @@ mod almanac;
 mod cancel;
 mod checks;
 mod dead_groups;
+mod dead_letters;
 mod dependencies;
 mod executions;
 mod expiry;

@@ -16,7 +16,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{OperationId, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::command::operations::{
-    CreateOperation, ITEMS_MAX, OperationItem, Steer, SteerOperation, StepOperation,
+    CreateOperation, OperationItem, Steer, SteerOperation, StepOperation, items_max,
 };
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::operation::{KEEP, KEPT_MAX, Operation, OperationState, Tally, UNDER_WAY_MAX};
@@ -61,7 +61,12 @@ impl Apply for CreateOperation {
             resumed_at: None,
             deletion: None,
         });
-        audit(context, "operation.create", tenant, id)?;
+        let mut target = target(context, tenant, id)?;
+        // The audit record outlives the operation. In the target, the filter is covered by the hash chain.
+        if context.state.cluster.level() >= 3 {
+            target = format!("{target} {}", self.spec.summary());
+        }
+        context.audit(tenant, "operation.create", target)?;
         Ok(Ok(written(Written::Created, id)))
     }
 }
@@ -179,9 +184,8 @@ impl Apply for StepOperation {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let row = context.state.operations.get(&self.operation);
-        let is_next = |row: &&Operation| {
-            row.goes_on(context.now) && row.steps == self.seen && self.items.len() <= ITEMS_MAX
-        };
+        let fits = self.items.len() <= items_max(context.state.cluster.level());
+        let is_next = |row: &&Operation| row.goes_on(context.now) && row.steps == self.seen && fits;
         let Some(row) = row.filter(is_next) else {
             return Ok(Err(Refusal::Superseded));
         };
@@ -316,10 +320,14 @@ fn audit(
     tenant: TenantNo,
     id: OperationId,
 ) -> Result<(), Fault> {
+    let target = target(context, tenant, id)?;
+    context.audit(tenant, action, target)
+}
+
+fn target(context: &Context<'_>, tenant: TenantNo, id: OperationId) -> Result<String, Fault> {
     let owner = context.state.tenants.get(&tenant);
     let owner = owner.ok_or_else(|| Fault::invariant(format!("operation {id} has no tenant")))?;
-    let target = format!("{}/{id}", owner.id);
-    context.audit(tenant, action, target)
+    Ok(format!("{}/{id}", owner.id))
 }
 
 const fn written(written: Written, id: OperationId) -> Outcome {

@@ -10,6 +10,7 @@ mod almanac;
 mod attempts;
 mod brakes;
 mod control;
+mod dead_letters;
 mod dependencies;
 mod ends;
 mod executions;
@@ -181,6 +182,7 @@ impl Model {
             created_at: Timestamp::EPOCH,
             revision: Revision::default(),
             rate_tat_ns: 0,
+            dead_letters: None,
         };
         Self {
             now: Timestamp::EPOCH,
@@ -385,6 +387,7 @@ impl Model {
             created_at: self.now,
             revision: self.revision(),
             rate_tat_ns: 0,
+            dead_letters: None,
         };
         self.queues.insert(no, row);
         no

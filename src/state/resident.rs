@@ -195,6 +195,7 @@ impl Resident {
                 created_at: Timestamp::EPOCH,
                 revision: Revision::default(),
                 rate_tat_ns: 0,
+                dead_letters: None,
             };
             self.insert_queue(QueueNo::DEFAULT, row);
         }

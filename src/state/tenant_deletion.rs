@@ -196,7 +196,7 @@ fn remove_next(
         .map(|((_, key), _)| key.clone());
     if used.schedules > 0 {
         let Schedule { id, .. } = next_live(context, keys::SCHEDULE, no, cursor)?;
-        let _found_again_if_refused = DeleteSchedule { tenant, id, expect }.apply(context)?;
+        let _found_again_if_refused = DeleteSchedule::new(tenant, id, expect).apply(context)?;
     } else if used.open > 0 {
         let Execution { id, .. } = next_live(context, keys::EXECUTION, no, cursor)?;
         let mode = CancelMode::Now;

@@ -84,6 +84,7 @@ fn submissions(measured: &mut Measured) {
         s.unique = Some(UniqueKey {
             key: "u".into(),
             on_conflict: OnConflict::Reject,
+            keep_latest: false,
         });
     });
     one("submit, start time-out", &|s| {

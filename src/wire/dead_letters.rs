@@ -78,3 +78,21 @@ pub struct DeadLetterResults {
     /// The operation that a filter has begun.
     pub operation: Option<Operation>,
 }
+
+/// A limit on the number of dead letters in a queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DeadLetterLimit {
+    /// Most dead letters that each tenant keeps in the queue. The leader checks about every 10 seconds and deletes the oldest
+    /// ones over the limit. `null`: no limit.
+    pub max: Option<u64>,
+}
+
+impl DeadLetterLimit {
+    /// A limit of `max`; `None` removes the limit.
+    #[must_use]
+    pub const fn new(max: Option<u64>) -> Self {
+        Self { max }
+    }
+}

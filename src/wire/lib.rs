@@ -49,6 +49,7 @@ mod dead_letters;
 mod drift;
 mod execution;
 mod explain;
+mod extended;
 mod feed;
 mod forecast;
 pub mod http_call;
@@ -82,7 +83,8 @@ pub use cluster::{
     LeaderClock, Member, TransferLeadership, Transferred,
 };
 pub use dead_letters::{
-    DeadLetterChoice, DeadLetterGroup, DeadLetterGroups, DeadLetterResult, DeadLetterResults,
+    DeadLetterChoice, DeadLetterGroup, DeadLetterGroups, DeadLetterLimit, DeadLetterResult,
+    DeadLetterResults,
 };
 pub use drift::{
     ControlSummary, Drift, ReconciliationCheckpoint, ResourceHealth, ResourceOperation,
@@ -93,6 +95,7 @@ pub use execution::{
     RetryNow, SubmitBatch, SubmitBatchResult, SubmitExecution, SubmitResult, Unique,
 };
 pub use explain::{ExplainedGate, Explanation, WaitingWork};
+pub use extended::{AuditRecordAdded, DeadLetterStats, Extended, QueueStatsAdded};
 pub use feed::{Feed, FeedEvent, FeedEvents};
 pub use forecast::{Forecast, ForecastSchedule};
 pub use http_call::{HttpCall, HttpPayload};

@@ -92,7 +92,8 @@ pub struct CreateOperation {
     pub set: Option<ScheduleChanges>,
 }
 
-/// Body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`, whether they ran or not.
+/// Body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times that already ran run again, unless the
+/// request has `skip_succeeded=true`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Backfill {
     /// The first nominal time at the earliest.

@@ -42,12 +42,19 @@ impl Api {
             body.retry = body.retry.or(defaults.retry);
             body.timeouts = body.timeouts.or(defaults.timeouts);
         }
+        let keep_latest = call.flag("keep_latest")?;
+        if let Some(unique) = body.unique.as_mut().filter(|_| keep_latest) {
+            unique.on_conflict.get_or_insert(OnConflict::BufferOne);
+        }
         let mut issues = Issues::default();
         let due_offset = body.due_at.and_then(|_| self.due_offset());
         let told = (content, call.traceparent());
         let command = submission(&mut issues, at, body, (tenant, now), told);
         let mut command = issues.finish_with(command)?;
         command.due_offset = due_offset;
+        if let Some(unique) = &mut command.unique {
+            unique.keep_latest = keep_latest && unique.on_conflict == OnConflict::BufferOne;
+        }
         call.reaches_queue(&command.queue)?;
         if let Some(notify) = &command.template.notify {
             call.reaches_queue(&notify.queue)?;

@@ -32,7 +32,21 @@ impl Api {
     ) -> Result<Done, Error> {
         let expect = call.expect(None)?;
         let target = (tenant.clone(), id.clone());
-        let delete = || ScheduleCommand::Delete(DeleteSchedule { tenant, id, expect });
+        let cancel_open = match call.param("cancel_open")? {
+            None => None,
+            Some("request") => Some(wire::CancelMode::Request),
+            Some("now") => Some(wire::CancelMode::Now),
+            Some(other) => {
+                let detail = format!("{other:?} is neither request nor now");
+                return Err(Error::parameter("query:cancel_open", detail));
+            }
+        };
+        let delete = || {
+            ScheduleCommand::Delete(DeleteSchedule {
+                cancel_open,
+                ..DeleteSchedule::new(tenant, id, expect)
+            })
+        };
         self.stop_schedule(call, target, purpose, || Ok(delete()))
             .await
     }

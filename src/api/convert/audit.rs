@@ -39,10 +39,18 @@ pub struct Parts<'a> {
     pub id: &'a str,
 }
 
+/// The name in a record's target, and the filter that follows it if the record begins an operation.
+fn split_target(record: &AuditRecord) -> (&str, Option<&str>) {
+    match record.target.split_once(' ') {
+        Some((name, filter)) if record.action == "operation.create" => (name, Some(filter)),
+        _ => (&record.target, None),
+    }
+}
+
 /// Reads action and target of a record. The target of what belongs to a tenant is `tenant/name`.
 #[must_use]
 pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
-    let target = record.target.as_str();
+    let (target, _) = split_target(record);
     let object = record.action.split('.').next().unwrap_or_default();
     let (tenant, id) = match object {
         "schedule" | "calendar" | "execution" | "operation" | "lease" | "key" => {
@@ -62,10 +70,12 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
 }
 
 #[must_use]
-pub fn audit_out(audited: &Audited) -> wire::AuditRecord {
+pub fn audit_out(audited: &Audited) -> wire::Extended<wire::AuditRecord, wire::AuditRecordAdded> {
     let record = &audited.record;
     let parts = parts_of(record);
-    wire::AuditRecord {
+    let mut added = wire::AuditRecordAdded::default();
+    added.filter = split_target(record).1.map(str::to_owned);
+    let base = wire::AuditRecord {
         at: record.at.into(),
         log_index: audited.token,
         actor: record.actor.as_str().to_owned(),
@@ -75,7 +85,8 @@ pub fn audit_out(audited: &Audited) -> wire::AuditRecord {
         id: parts.id.to_owned(),
         reason: record.reason.clone(),
         request_id: record.request_id.clone(),
-    }
+    };
+    wire::Extended::new(base, added)
 }
 
 #[must_use]

@@ -44,6 +44,7 @@ pub fn submission(
         UniqueKey {
             key: key(issues, &place.key("key"), &u.key),
             on_conflict: u.on_conflict.unwrap_or_default(),
+            keep_latest: false,
         }
     });
     let template = template(

@@ -318,6 +318,7 @@ mod tests {
             created_at: punctual_base::time::Timestamp::EPOCH,
             revision: punctual_base::ids::Revision::new(7, 0),
             rate_tat_ns: 0,
+            dead_letters: None,
         };
         let again = queue_spec(&mut issues, queue_out(&row, wire::Backlog::default()), &id);
         assert_eq!(again, spec);

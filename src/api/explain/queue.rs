@@ -13,6 +13,7 @@ use punctual_base::ids::{Kind, QueueId, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
 use punctual_model::execution::Labels;
+use punctual_model::queue::DeadLetterState;
 use punctual_state::gates::{Gate, Subject};
 use punctual_wire::{self as wire, limits};
 
@@ -58,10 +59,26 @@ pub(crate) fn explain_queue(
         };
         sentence.to_owned()
     });
-    Ok(wire::Explanation {
-        waiting,
-        ..sight.answer(state, gates, &otherwise)
-    })
+    let removed = sight
+        .reader
+        .queues
+        .get(&no)
+        .and_then(|row| row.dead_letters);
+    let mut explanation = sight.answer(state, gates, &otherwise);
+    explanation.waiting = waiting;
+    explanation.notes.extend(removed.and_then(removed_note));
+    Ok(explanation)
+}
+
+/// Says that dead letters were deleted without anybody asking for it.
+fn removed_note(state: DeadLetterState) -> Option<String> {
+    let at = wire::Instant::from(state.last_removed_at?);
+    let DeadLetterState {
+        expired, dropped, ..
+    } = state;
+    Some(format!(
+        "dead letters were deleted from this queue, last at {at}: {expired} expired at the end of their retention, and {dropped} exceeded its dead letter limit"
+    ))
 }
 
 /// What work of one tenant may need: the same gates hold all that need the same.

@@ -1,10 +1,10 @@
-//! Calls that replay or discard many dead letters: by id at once, by filter as an operation.
+//! Calls that replay or discard many dead letters: by id at once, by filter as an operation. Also a queue's limit on them.
 
 use std::sync::Arc;
 
 use super::operations;
 use crate::Api;
-use crate::actions::Done;
+use crate::actions::{Done, unexpected};
 use crate::call::Call;
 use crate::convert::execution_name;
 use crate::issues::{At, Issues};
@@ -12,6 +12,7 @@ use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
+use punctual_model::command::admin::{AdminCommand, PutDeadLetterLimit};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_wire::{self as wire, OperationAction, limits};
 
@@ -42,7 +43,34 @@ pub(super) fn routes() -> Vec<Route> {
             handler!(discard),
             "Deletes dead letters: up to 1,000 by id, or all that match.",
         ),
+        Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit))
+            .says("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's stats show it.")
+            .writes()
+            .takes::<wire::DeadLetterLimit>()
+            .gives::<wire::DeadLetterLimit>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .refuses(&[Code::QueueNotFound]),
     ]
+}
+
+async fn put_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let body: wire::DeadLetterLimit = call.body()?;
+    let queue = call.queue()?;
+    let (mut issues, root) = (Issues::default(), At::Root);
+    let max = body
+        .max
+        .map(|max| issues.number(&root.key("max"), max, &limits::DEAD_LETTERS_KEPT));
+    issues.finish()?;
+    let purpose = api.purpose(&call, None)?;
+    let object = format!("queue {queue}");
+    let command = AdminCommand::PutDeadLetterLimit(PutDeadLetterLimit { queue, max });
+    let done = api.administer(&call, object, &purpose, command).await?;
+    let Outcome::Written { written, .. } = done.outcome else {
+        return Err(unexpected(&done.outcome));
+    };
+    Ok(Reply::json(200, &body)?
+        .at_index(done.index)
+        .outcome(written)
+        .replayed(done.is_replayed))
 }
 
 async fn replay(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

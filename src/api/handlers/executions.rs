@@ -28,6 +28,8 @@ use punctual_state::reader::Found;
 use punctual_state::reader::lists::{Listing, Selector};
 use punctual_wire as wire;
 
+const KEEP_LATEST: &str = "For a unique key whose `on_conflict` is `buffer_one` or left out: the submission replaces the execution \
+    with that key that has not started. A running one continues, and the latest payload runs after it.";
 const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
 const ITEM: &str = "/v1/tenants/{tenant}/executions/{execution}";
 
@@ -54,12 +56,13 @@ fn writes() -> Vec<Route> {
         Route::new("POST", COLLECTION, "submitExecution", handler!(submit))
             .says("executions", "Submits work, to run now or later.")
             .writes()
+            .param("keep_latest", "boolean", KEEP_LATEST)
             .adds_work()
             .takes::<wire::SubmitExecution>()
             .gives::<wire::Execution>(201, "Created. With `Prefer: return=minimal` only its id.")
             .gives::<wire::Execution>(200, "An existing one answers, or a dry run.")
             .refuses(SUBMIT),
-        batch::route(),
+        batch::route().param("keep_latest", "boolean", KEEP_LATEST),
         Route::new(
             "POST",
             "/v1/tenants/{tenant}/executions/{execution}:cancel",

@@ -274,13 +274,20 @@ async fn stats(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                         backlog,
                     })
                 });
-        Ok(wire::QueueStats {
+        let mut added = wire::QueueStatsAdded::default();
+        if let Some(state) = reader.queues.get(&no).and_then(|row| row.dead_letters) {
+            let shown = &mut added.dead_letters;
+            (shown.max, shown.expired, shown.dropped) = (state.max, state.expired, state.dropped);
+            shown.last_removed_at = state.last_removed_at.map(Into::into);
+        }
+        let base = wire::QueueStats {
             queue: queue.to_string(),
             backlog: backlog(&reader, no),
             oldest_due_at: oldest.map(Into::into),
             oldest_wait_ms: oldest.map(|at| now.since(at)).map(|Millis(ms)| ms),
             tenants: tenants.collect(),
-        })
+        };
+        Ok(wire::Extended::new(base, added))
     });
     Reply::json(200, &figures.await?)
 }

@@ -107,8 +107,13 @@ fn puts() -> Vec<Route> {
         .gives::<wire::ScheduleBatchResult>(200, "An answer for each item, in order.")
         .refuses(&[Code::TenantNotFound]),
         Route::new("DELETE", ITEM, "deleteSchedule", handler!(act::delete))
-            .says("schedules", "Deletes a schedule; its open executions stay.")
+            .says("schedules", "Deletes a schedule; its open executions stay unless `cancel_open` is given.")
             .writes()
+            .param(
+                "cancel_open",
+                "string",
+                "Also cancels the schedule's open executions. `request` asks the workers of running ones to stop; `now` ends their leases.",
+            )
             .conditional()
             .gives_bare(204, "Deleted.", "")
             .refuses(GONE),
@@ -166,6 +171,11 @@ fn actions() -> Vec<Route> {
             "Runs the nominal times of a past range, as an operation.",
         )
         .adds_work()
+        .param(
+            "skip_succeeded",
+            "boolean",
+            "Leaves out the times that already succeeded or are still open. The range must be within the retention of successful executions.",
+        )
         .takes::<wire::Backfill>()
         .gives::<wire::Operation>(201, "It has begun.")
         .gives::<wire::Operation>(

@@ -43,6 +43,7 @@ pub(crate) const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
 
 /// Query parameters that are one of a few words.
 pub(crate) const CHOICES: &[(&str, &[&str])] = &[
+    ("cancel_open", &["request", "now"]),
     ("consistency", &["linearizable", "stale"]),
     ("payload", &["merge", "replace"]),
     ("pending", &["keep", "drop"]),

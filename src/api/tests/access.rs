@@ -141,6 +141,7 @@ const MATRIX: &[(&str, &str)] = &[
     ("putQueue", "oa!"),
     ("putQueueBrake", "oa!"),
     ("putQueueThrottle", "oa!"),
+    ("putDeadLetterLimit", "oa!"),
     ("putSchedule", "poa"),
     ("putSchedules", "poa"),
     ("putTenant", "a"),

@@ -185,6 +185,12 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
     ("SubmitExecution", EXECUTIONS, "{}", ""),
     ("Tenant", "PUT /v1/tenants/t", "{}", ""),
     ("Throttle", "PUT /v1/cluster/throttle", "{}", ""),
+    (
+        "DeadLetterLimit",
+        "PUT /v1/queues/default/dead-letter-limit",
+        "{}",
+        "",
+    ),
     ("Timeouts", SCHEDULES, r#"{"timeouts":{}}"#, "/timeouts"),
     ("Unique", EXECUTIONS, r#"{"unique":{}}"#, "/unique"),
 ];

@@ -350,7 +350,17 @@ pub const ADDED: &[Added] = &[
     row("OperationItem", "Update", 0, 2),
     row("OperationSpec", "", 7, 2),
     row("Operation", "", 17, 2),
+    // Level 3.
     row("Execution", "", 35, 3),
+    row("BackfillRange", "", 3, 3),
+    row("DeleteSchedule", "", 3, 3),
+    row("UniqueKey", "", 2, 3),
+    row("Queue", "", 6, 3),
+    row("DeadLetterState", "", 0, 3),
+    row("DeadLetterRef", "", 0, 3),
+    row("PutDeadLetterLimit", "", 0, 3),
+    row("MaintainDeadLetters", "", 0, 3),
+    row("ClusterState", "", 20, 3),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

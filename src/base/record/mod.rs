@@ -24,7 +24,8 @@
 //! 4. No `flatten`, `untagged` or `skip_serializing_if`; no floats, `char`, 128-bit numbers or `()`: those are refused.
 //!    `serde_bytes` changes speed, not bytes; `transparent` and one-field tuple structs are what they hold.
 //!
-//! `tests/golden/shapes.txt` lists every type with its fields; a test holds the types to it.
+//! `tests/golden/shapes.txt` lists every released type with its fields, and `shapes3.txt` what was added since; a test compares
+//! the types with both.
 //!
 //! # Levels
 //! During a rolling upgrade some members cannot read what is new. So [`encode`] says which *feature level* its bytes

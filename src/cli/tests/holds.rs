@@ -126,6 +126,16 @@ fn throttles_ramps_and_placement_are_asked_for_by_flags() {
             json!({"rate": {"count": 9, "per": "1s", "burst": 3}}),
         ),
         (
+            "queue limit-dead-letters q --max 5",
+            "PUT /v1/queues/q/dead-letter-limit",
+            json!({"max": 5}),
+        ),
+        (
+            "execution submit --kind k --unique-key u --keep-latest",
+            "POST /v1/tenants/default/executions?keep_latest=true",
+            json!({"kind": "k", "unique": {"key": "u"}}),
+        ),
+        (
             "throttle lift tenant a",
             "PUT /v1/tenants/a/throttle",
             json!({}),

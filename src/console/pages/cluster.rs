@@ -2,7 +2,7 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{AuditRecord, Cluster, Health, Member};
+use punctual_wire::{AuditRecord, AuditRecordAdded, Cluster, Extended, Health, Member};
 
 use super::{List, drawn, list};
 use crate::frame::{Button, Frame};
@@ -82,7 +82,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
 #[template(path = "audit.html")]
 struct Audit<'a> {
     f: &'a Frame,
-    list: List<AuditRecord>,
+    list: List<Extended<AuditRecord, AuditRecordAdded>>,
     filters: Vec<(&'static str, &'a str)>,
 }
 

@@ -3,7 +3,8 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::{
-    Explanation, Queue, QueueStats, QueueStatus, Tenant, TenantStatus, TenantUsage, Worker,
+    Explanation, Extended, Queue, QueueStats, QueueStatsAdded, QueueStatus, Tenant, TenantStatus,
+    TenantUsage, Worker,
 };
 
 use super::{List, drawn, list};
@@ -38,7 +39,7 @@ struct One<'a> {
     f: &'a Frame,
     queue: Queue,
     status: QueueStatus,
-    stats: QueueStats,
+    stats: Extended<QueueStats, QueueStatsAdded>,
     explained: Option<Explanation>,
     actions: Vec<Button>,
 }

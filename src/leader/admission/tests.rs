@@ -39,6 +39,7 @@ impl Bench {
             created_at: now(),
             revision: punctual_base::ids::Revision::default(),
             rate_tat_ns: 0,
+            dead_letters: None,
         };
         resident.insert_queue(Q, queue);
         for (no, weight) in (2_u32..).zip(weights) {

@@ -140,5 +140,7 @@ impl Office {
         let ready_at = self.pace.ready_at.entry(operation).or_insert(now);
         let begun = now.checked_sub(worth).unwrap_or(now);
         *ready_at = (now + least).max((*ready_at).max(begun) + worth);
+        // A high rate needs more than one step for each `LOOK`.
+        self.pace.look_at = self.pace.look_at.min(*ready_at);
     }
 }

@@ -356,7 +356,15 @@ impl Office {
             };
             self.push_urgent(Command::Admin(command), origin);
         }
+        if let Some(next) = swept.dead_letters {
+            self.next_dead_letters = (
+                tokio::time::Instant::now() + next.pause.to_duration(),
+                next.from,
+            );
+        }
         if swept.retention {
+            let backlog = punctual_base::width::to_usize(swept.backlog.0);
+            self.shared.board.set(LeaderMetric::PruningBacklog, backlog);
             self.retention_resume = swept.resume;
             if self.retention_resume.is_some() {
                 self.next_retention = self.last_beat;

@@ -313,6 +313,13 @@ impl Office {
             self.job(move || {
                 sweeps::check_retention(&replica, until, resume.as_ref()).map(Message::Swept)
             });
+        } else if now >= self.next_dead_letters.0 {
+            self.next_dead_letters.0 = now + sweeps::dead_letters::EVERY.to_duration();
+            if sweeps::dead_letters::is_needed(&replica.resident()) {
+                self.sweeping = true;
+                let from = self.next_dead_letters.1.clone();
+                self.job(move || sweeps::dead_letters::check(&replica, from).map(Message::Swept));
+            }
         }
     }
 

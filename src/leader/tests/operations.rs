@@ -56,7 +56,7 @@ fn row(cluster: &Cluster, id: OperationId) -> Operation {
 }
 
 /// Lets so many executions of queue `work` fail for good.
-async fn dead_letters(leader: &Arc<Leader>, count: usize) {
+pub(super) async fn dead_letters(leader: &Arc<Leader>, count: usize) {
     let template = JobTemplate {
         retry: RetryPolicy {
             max_attempts: 1,
@@ -188,4 +188,19 @@ async fn a_step_is_shorter_where_payloads_are_large() {
     let ended = row(&cluster, id);
     assert_eq!(ended.done, 10);
     assert!(ended.steps >= 5, "{} steps", ended.steps);
+}
+
+/// 4,000 a second is 200,000 in 50 seconds. Time is simulated, with commits that take up to 20 ms.
+#[tokio::test(start_paused = true)]
+async fn a_cancellation_keeps_up_with_4000_a_second() {
+    let cluster = Cluster::one(31).await;
+    let leader = cluster.leader().await;
+    submit(&leader, "work", leader.now().plus(Millis::days(1)), 4_000).await;
+    cluster.commit_within(20);
+    let id = begin(&leader, OperationAction::Cancel, 4_000, Millis::ZERO).await;
+    cluster.pass(2_000).await;
+    let row = row(&cluster, id);
+    let took = row.ended_at().expect("done").since(row.created_at);
+    assert_eq!((row.done, row.steps), (4_000, 16));
+    assert!(took < Millis(1_300), "{took:?}");
 }

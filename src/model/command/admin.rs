@@ -10,7 +10,7 @@ use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
 use crate::tenant::TenantSpec;
 use crate::throttle::ThrottleSpec;
-use punctual_base::ids::{Kind, QueueId, TenantId, TokenId};
+use punctual_base::ids::{ExecutionId, Kind, QueueId, QueueNo, TenantId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};
 
 /// See each variant.
@@ -34,6 +34,10 @@ pub enum AdminCommand {
     PutQueue(PutQueue),
     /// Deletes an empty queue.
     DeleteQueue(DeleteQueue),
+    /// Sets or removes the dead letter limit of a queue.
+    PutDeadLetterLimit(PutDeadLetterLimit),
+    /// Counts, drops or groups dead letters.
+    MaintainDeadLetters(MaintainDeadLetters),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
     /// Lets parked work take the free slots of its key.
@@ -135,6 +139,38 @@ pub struct DeleteQueue {
     pub queue: QueueId,
     /// What must hold.
     pub expect: Expect,
+}
+
+/// Sets or removes the dead letter limit of an existing queue. The leader enforces it with [`MaintainDeadLetters`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutDeadLetterLimit {
+    pub queue: QueueId,
+    /// Most dead letters that each tenant keeps in the queue; `None`: no limit.
+    pub max: Option<u64>,
+}
+
+/// Where a dead letter is stored.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeadLetterRef {
+    pub tenant: TenantNo,
+    pub id: ExecutionId,
+    /// Retention class of its history row.
+    pub class: u8,
+    /// Bucket of its history row.
+    pub bucket: u32,
+}
+
+/// The result of a leader's sweep over dead letters. A reference to anything but a kept dead letter is ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MaintainDeadLetters {
+    /// How many dead letters of each queue reached the end of their retention.
+    pub expired: Vec<(QueueNo, u64)>,
+    /// Dead letters to delete, each with the limit that it exceeds. It stays if its queue has another limit by now.
+    pub over_limit: Vec<(DeadLetterRef, u64)>,
+    /// Dead letters from before feature level 2, to add to their groups.
+    pub ungrouped: Vec<DeadLetterRef>,
+    /// No other dead letter lacks a group.
+    pub all_grouped: bool,
 }
 
 /// Sets the limits of a concurrency key; promotes what a higher limit admits (bounded; [`PromoteParked`] goes on).

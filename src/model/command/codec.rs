@@ -221,6 +221,8 @@ macro_rules! commands {
             111, 1: Admin(AdminCommand::PutFeed(PutFeed));
             5, 1: Admin(AdminCommand::PutQueue(PutQueue));
             6, 1: Admin(AdminCommand::DeleteQueue(DeleteQueue));
+            150, 1: Admin(AdminCommand::PutDeadLetterLimit(PutDeadLetterLimit));
+            151, 1: Admin(AdminCommand::MaintainDeadLetters(MaintainDeadLetters));
             7, 1: Admin(AdminCommand::PutKey(PutKey));
             120, 1: Admin(AdminCommand::PromoteParked(PromoteParked));
             121, 1: Admin(AdminCommand::PutThrottle(PutThrottle));

@@ -37,6 +37,8 @@ pub struct UniqueKey {
     pub key: String,
     /// When it is held.
     pub on_conflict: OnConflict,
+    /// With [`OnConflict::BufferOne`]: the new execution replaces the one that has not started.
+    pub keep_latest: bool,
 }
 
 /// Creates an execution. With a chosen id that exists: `existing` when the fingerprint is equal, else a conflict.

@@ -13,6 +13,12 @@ use punctual_base::time::Timestamp;
 /// Most items of one [`StepOperation`]: each writes some rows.
 pub const ITEMS_MAX: usize = 100;
 
+/// Most items of one [`StepOperation`] in a cluster of feature level `level`. Nodes of level 2 reject more than [`ITEMS_MAX`].
+#[must_use]
+pub const fn items_max(level: u16) -> usize {
+    if level >= 3 { 250 } else { ITEMS_MAX }
+}
+
 /// See each variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationCommand {
@@ -63,7 +69,7 @@ pub struct StepOperation {
     pub operation: OperationId,
     /// How many steps the leader read.
     pub seen: u64,
-    /// What is done, in order; at most [`ITEMS_MAX`].
+    /// What is done, in order; at most [`items_max`].
     pub items: Vec<OperationItem>,
     /// Where the next step begins if all items are dealt with; `None`: nothing is left.
     pub next: Option<Vec<u8>>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Expect;
+use crate::command::executions::CancelMode;
 use crate::execution::Cause;
 use crate::policy::Overlap;
 use crate::schedule::{CatchingUp, Planned, ScheduleSpec, SkipRecord};
@@ -92,6 +93,21 @@ pub struct DeleteSchedule {
     pub id: ScheduleId,
     /// What must hold.
     pub expect: Expect,
+    /// Cancel its open executions too, leased ones in this mode. `None`: they stay.
+    pub cancel_open: Option<CancelMode>,
+}
+
+impl DeleteSchedule {
+    /// Deletes the schedule and leaves its open executions.
+    #[must_use]
+    pub const fn new(tenant: TenantId, id: ScheduleId, expect: Expect) -> Self {
+        Self {
+            tenant,
+            id,
+            expect,
+            cancel_open: None,
+        }
+    }
 }
 
 /// Pauses a schedule; a paused one keeps its `since`, name and reason, and another `until` takes effect.

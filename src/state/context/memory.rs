@@ -77,6 +77,7 @@ impl Context<'_> {
             created_at: self.now,
             revision: self.revision(),
             rate_tat_ns: 0,
+            dead_letters: None,
         };
         self.state.insert_queue(no, row);
         self.dirty.queues.insert(no);

@@ -195,7 +195,7 @@ pub(super) fn remove(context: &mut Context<'_>, name: &str) -> Result<bool, Faul
             }
             .apply(context)?;
         }
-        let _unless_it_is_gone = DeleteSchedule { tenant, id, expect }.apply(context)?;
+        let _unless_it_is_gone = DeleteSchedule::new(tenant, id, expect).apply(context)?;
     }
     for entry in names.iter().take(PART_CHANGES) {
         context.delete(Family::Live, keys::external(name, &entry.name));

@@ -260,7 +260,7 @@ fn native(
             }
         }
         (StepKind::DeleteSource, Some(_), _) => {
-            let deleted = DeleteSchedule { tenant, id, expect }.apply(context)?;
+            let deleted = DeleteSchedule::new(tenant, id, expect).apply(context)?;
             if deleted.is_err() {
                 return Ok(AGAIN);
             }

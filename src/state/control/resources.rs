@@ -282,7 +282,7 @@ fn deletion(name: &ResourceName) -> Option<Command> {
     match name.kind {
         ResourceKind::Schedule => name
             .schedule()
-            .map(|(tenant, id)| DeleteSchedule { tenant, id, expect }.into()),
+            .map(|(tenant, id)| DeleteSchedule::new(tenant, id, expect).into()),
         ResourceKind::Queue => QueueId::new(&name.name)
             .ok()
             .map(|queue| DeleteQueue { queue, expect }.into()),

@@ -139,6 +139,7 @@ fn nothing_waits_for_itself_or_for_the_one_that_it_replaces() {
     let unique = Some(UniqueKey {
         key: "u".into(),
         on_conflict: OnConflict::Replace,
+        keep_latest: false,
     });
     let holder = world.submit(SubmitExecution {
         unique: unique.clone(),

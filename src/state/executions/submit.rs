@@ -60,7 +60,7 @@ impl Apply for SubmitExecution {
             Taken::Started(after) => (None, Some(after)),
             Taken::Refused(refusal) => return Ok(Err(refusal)),
             Taken::Existing(id) => return Ok(Ok(submitted(Written::Existing, tenant, id))),
-            Taken::Replaceable(holder) => (Some(*holder), None),
+            Taken::Replaceable(former, after) => (Some(*former), after),
         };
         if let Err(refusal) = context.queue_admits(&self.queue, tenant) {
             return Ok(Err(refusal));
@@ -156,8 +156,8 @@ enum Taken {
     Free,
     /// The holder answers.
     Existing(ExecutionId),
-    /// The holder gives way.
-    Replaceable(Box<Execution>),
+    /// This execution gives way: the holder, or the one that waits for the holder, as the new one then does.
+    Replaceable(Box<Execution>, Option<After>),
     /// The new one waits for the holder.
     Started(After),
     /// The holder stays.
@@ -181,23 +181,32 @@ fn by_unique_key(
         return Ok(Taken::Free);
     };
     let is_leased = context.state.lease(tenant, &holder).is_some();
-    let row = || {
-        let found = context.get::<Execution>(Family::Live, &keys::execution(tenant, &holder))?;
-        found
-            .ok_or_else(|| Fault::invariant(format!("holder {holder} of a unique key is not open")))
+    let row = |id: &ExecutionId| {
+        let found = context.get::<Execution>(Family::Live, &keys::execution(tenant, id))?;
+        found.ok_or_else(|| Fault::invariant(format!("holder {id} of a unique key is not open")))
     };
+    let behind = |holder| After {
+        executions: vec![holder],
+        run_if: RunIf::Ended,
+        otherwise: Otherwise::Cancel,
+    };
+    let keeps_latest = unique.keep_latest && command.after.is_none();
     Ok(match (unique.on_conflict, next) {
-        (OnConflict::BufferOne, Some(next)) => Taken::Existing(next),
-        (OnConflict::BufferOne, None) if !is_leased && row()?.started_at.is_none() => {
-            Taken::Existing(holder)
+        (OnConflict::BufferOne, Some(next)) if keeps_latest => {
+            Taken::Replaceable(Box::new(row(&next)?), Some(behind(holder)))
         }
-        (OnConflict::BufferOne, None) if command.after.is_none() => Taken::Started(After {
-            executions: vec![holder],
-            run_if: RunIf::Ended,
-            otherwise: Otherwise::Cancel,
-        }),
+        (OnConflict::BufferOne, Some(next)) => Taken::Existing(next),
+        (OnConflict::BufferOne, None) if !is_leased && row(&holder)?.started_at.is_none() => {
+            match keeps_latest {
+                true => Taken::Replaceable(Box::new(row(&holder)?), None),
+                false => Taken::Existing(holder),
+            }
+        }
+        (OnConflict::BufferOne, None) if command.after.is_none() => Taken::Started(behind(holder)),
         (OnConflict::ReturnExisting, _) => Taken::Existing(holder),
-        (OnConflict::Replace, None) if !is_leased => Taken::Replaceable(Box::new(row()?)),
+        (OnConflict::Replace, None) if !is_leased => {
+            Taken::Replaceable(Box::new(row(&holder)?), None)
+        }
         _ => Taken::Refused(Refusal::UniqueKeyHeld { holder }),
     })
 }

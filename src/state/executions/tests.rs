@@ -229,6 +229,7 @@ fn unique(world: &World, on_conflict: OnConflict) -> SubmitExecution {
         unique: Some(UniqueKey {
             key: "u".into(),
             on_conflict,
+            keep_latest: false,
         }),
         ..submission(world.now)
     }
@@ -272,6 +273,44 @@ fn a_replacement_cancels_a_holder_that_is_not_leased_and_only_such() {
     world.grant("w1", &execution);
     let held = Refusal::UniqueKeyHeld { holder: execution };
     assert_eq!(refused(&mut world, replacement), held);
+}
+
+#[test]
+fn with_keep_latest_the_last_payload_runs_after_the_holder() {
+    let mut world = World::new();
+    world.raise_level(3);
+    let latest = |world: &mut World, payload: &str| {
+        let mut wanted = unique(world, OnConflict::BufferOne);
+        wanted.unique.as_mut().expect("a key").keep_latest = true;
+        wanted.template.payload = payload.into();
+        match world.one(submit_command(wanted)) {
+            Outcome::Submitted {
+                written, execution, ..
+            } => (written, execution),
+            other => panic!("{payload}: {other:?}"),
+        }
+    };
+    latest(&mut world, "0");
+    let (written, holder) = latest(&mut world, "1");
+    assert_eq!(written, Written::Replaced, "the holder had not started");
+    let lease = world.grant("w1", &holder).lease;
+    let (written, mut next) = latest(&mut world, "2");
+    assert_eq!(written, Written::Created);
+    // More often than one execution may have dependents.
+    for n in 3..=40 {
+        let (written, newer) = latest(&mut world, &n.to_string());
+        assert_eq!(written, Written::Replaced);
+        let state = world.must_have_ended(&next).execution.state;
+        assert_eq!(state, ExecutionState::Cancelled);
+        next = newer;
+    }
+    assert_eq!(world.must_open(&next).state, ExecutionState::Waiting);
+    world.report("w1", &lease, complete());
+    let row = world.must_open(&next);
+    assert_eq!(
+        (row.state, row.template.payload),
+        (ExecutionState::Ready, b"40".to_vec())
+    );
 }
 
 #[test]

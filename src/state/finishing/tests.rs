@@ -346,6 +346,7 @@ fn executions_outlive_their_schedule() {
             tenant: TenantId::default_tenant(),
             id: daily(),
             expect: Expect::Any,
+            cancel_open: None,
         },
     )));
     // Another of the name must not count it.

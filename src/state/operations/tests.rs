@@ -289,6 +289,7 @@ fn schedules_are_paused_and_deleted() {
         tenant,
         id: name("b"),
         expect,
+        cancel_open: None,
     });
     step(&mut world, id, vec![pause, delete], true);
     let ScheduleState::Paused(pause) = world.status("a").state else {

@@ -70,6 +70,7 @@ fn creating_granting_and_finishing_read_no_single_row() {
     named.unique = Some(UniqueKey {
         key: "u".into(),
         on_conflict: OnConflict::Reject,
+        keep_latest: false,
     });
     let mut create = by_anyone(submit_command(named), None);
     create.idempotency = Some(Idempotency {

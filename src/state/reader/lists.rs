@@ -8,15 +8,18 @@
 //! 3. History is merged over its buckets by the end of the key (id or nominal time), newest first.
 
 mod audit;
+mod dead_letters;
 mod groups;
 mod merge;
 mod page;
 mod sample;
 mod search;
 mod selector;
+mod succeeded;
 mod walk;
 
 pub use audit::{AuditRange, Audited};
+pub use dead_letters::{OverLimit, Ungrouped};
 pub use page::{EXAMINED_MAX, PageOf, Size};
 pub use search::Search;
 pub use selector::{Selector, has_label};

@@ -493,7 +493,7 @@ impl Model {
                 (Some((tenant, id)), _) => {
                     self.is_firing(name)
                         || self
-                            .unguarded(&DeleteSchedule { tenant, id, expect }.into())
+                            .unguarded(&DeleteSchedule::new(tenant, id, expect).into())
                             .is_err()
                 }
                 (_, Ok(queue)) if name.kind == ResourceKind::Queue => self

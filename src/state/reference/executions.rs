@@ -298,20 +298,25 @@ impl Model {
             return Ok(Held::Passes(None, None));
         };
         let is_new = |open: &Open| open.lease.is_none() && open.row.started_at.is_none();
+        let behind = |holder: &Open| After {
+            executions: vec![holder.row.id.clone()],
+            run_if: RunIf::Ended,
+            otherwise: Otherwise::Cancel,
+        };
+        let is_latest = unique.keep_latest && command.after.is_none();
         Ok(
             match (unique.on_conflict, &self.holders(tenant, &unique.key)[..]) {
                 (_, []) => Held::Passes(None, None),
                 (OnConflict::ReturnExisting, [first, ..]) => Held::Answers(first.row.id.clone()),
+                (OnConflict::BufferOne, [running @ .., last]) if is_new(last) && is_latest => {
+                    let leaving = (tenant, last.row.id.to_string());
+                    Held::Passes(Some(leaving), running.first().map(|holder| behind(holder)))
+                }
                 (OnConflict::BufferOne, [.., last]) if is_new(last) => {
                     Held::Answers(last.row.id.clone())
                 }
                 (OnConflict::BufferOne, [only]) if command.after.is_none() => {
-                    let after = After {
-                        executions: vec![only.row.id.clone()],
-                        run_if: RunIf::Ended,
-                        otherwise: Otherwise::Cancel,
-                    };
-                    Held::Passes(None, Some(after))
+                    Held::Passes(None, Some(behind(only)))
                 }
                 (OnConflict::Replace, [only]) if only.lease.is_none() => {
                     Held::Passes(Some((tenant, only.row.id.to_string())), None)

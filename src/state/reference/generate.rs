@@ -17,6 +17,7 @@ use punctual_model::tenant::TenantSpec;
 
 mod clocks;
 pub(super) mod control;
+pub(super) mod dead_letters;
 pub(super) mod limits;
 mod operations;
 mod schedules;
@@ -62,6 +63,11 @@ impl Dice {
         words[self.below(words.len())]
     }
 
+    /// Another source, which leaves this one where it is: a new choice then keeps the rest of every seeded history.
+    const fn fork(&self) -> Self {
+        Self(self.0.rotate_left(17))
+    }
+
     fn maybe<T>(&mut self, value: impl FnOnce(&mut Self) -> T) -> Option<T> {
         self.once_in(2).then(|| value(self))
     }
@@ -100,10 +106,24 @@ pub(super) fn batch(model: &Model, dice: &mut Dice) -> Batch {
         commands.push(envelope(command, proposed_at.max(model.now), dice));
     }
     commands.extend(clocks::command(model, &mut Dice::new(!dice.0)).map(Envelope::leader));
+    commands.extend(newest(model, &mut dice.fork()).map(Envelope::leader));
     Batch {
         proposed_at,
         term,
         commands,
+    }
+}
+
+/// Now and then raises the cluster to the newest feature level, or maintains dead letters.
+fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
+    let raise = RaiseLevel {
+        to: punctual_base::record::LEVEL,
+        cluster_id: 9,
+    };
+    match dice.below(24) {
+        0 => Some(raise.into()),
+        1 | 2 => Some(dead_letters::command(model, dice)),
+        _ => None,
     }
 }
 

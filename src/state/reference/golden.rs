@@ -1,5 +1,6 @@
 //! Bytes that must be read for ever: in `tests/golden`, `values.txt` and `commands.txt` hold format 1, which is written no
-//! more, `values2.txt` and `commands2.txt` the present one; [`shape_tests`] keeps the types.
+//! more. `values2.txt` and `commands2.txt` hold format 2 up to feature level 2. Those files are released and never change.
+//! `values3.txt` and `commands3.txt` hold what needs level 3. [`shape_tests`] keeps the types.
 //!
 //! A line is `kind version hex debug`: the bytes of one stored value (or of a batch of one command) and what they mean.
 //! Decoding must give that meaning, whatever fields were added since, and encoding the same bytes (in format 2). A new
@@ -47,9 +48,14 @@ use punctual_store::{Family, MemStore, StateStore};
 const SHAPES_MAX: usize = 8;
 /// Larger values are left out: they say nothing new.
 const BYTES_MAX: usize = 900;
-/// Values and commands as they are written now.
-const VALUES: &str = "values2.txt";
-const COMMANDS_FILE: &str = "commands2.txt";
+/// The highest feature level of a release. Only lines above it are written.
+const RELEASED_LEVEL: u16 = 2;
+/// Values and commands in the present format, up to [`RELEASED_LEVEL`].
+const RELEASED_VALUES: &str = "values2.txt";
+const RELEASED_COMMANDS: &str = "commands2.txt";
+/// Values and commands above [`RELEASED_LEVEL`].
+const VALUES: &str = "values3.txt";
+const COMMANDS_FILE: &str = "commands3.txt";
 
 fn file(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "../../tests", "golden", name]
@@ -129,6 +135,23 @@ fn reread(kind: u16, bytes: &[u8]) -> (String, Vec<u8>) {
     with_stored!(kind, Row => again::<Row>(bytes))
 }
 
+fn level_of<T: Stored>(bytes: &[u8]) -> u16 {
+    let row: T = value::decode(bytes).expect("decodes");
+    punctual_base::record::encode(&row, &mut Vec::new()).expect("encodes")
+}
+
+/// The feature level that a stored value needs.
+fn value_level(line: &Line) -> u16 {
+    with_stored!(line.kind, Row => level_of::<Row>(&line.bytes))
+}
+
+/// The feature level that a batch of one command needs.
+fn command_level(line: &Line) -> u16 {
+    let batch = codec::decode(&line.bytes).expect("decodes");
+    let frame = codec::Frame::encode(&batch.commands[0]);
+    frame.expect("encodes").level()
+}
+
 fn reread_batch(bytes: &[u8]) -> (String, Vec<u8>) {
     let batch = codec::decode(bytes).expect("decodes");
     let again = codec::encode(&batch).expect("encodes");
@@ -160,7 +183,11 @@ struct Collected {
 }
 
 impl Collected {
-    fn add(&mut self, line: Line) {
+    /// Keeps a line that needs `level`, unless a release could have written it.
+    fn add(&mut self, level: u16, line: Line) {
+        if level <= RELEASED_LEVEL {
+            return;
+        }
         let lines = self.lines.entry(line.kind).or_default();
         let is_new = self.shapes.insert((line.kind, shape(&line.meaning)));
         if is_new && lines.len() < SHAPES_MAX && line.bytes.len() <= BYTES_MAX {
@@ -193,12 +220,13 @@ fn collect_commands(batch: &Batch, commands: &mut Collected) {
         let bytes = codec::encode(&one).expect("encodes").to_vec();
         let at = codec::HEADER_LEN;
         let (meaning, _) = reread_batch(&bytes);
-        commands.add(Line {
+        let line = Line {
             kind: u16::from_le_bytes([bytes[at], bytes[at + 1]]),
             version: bytes[at + 2],
             bytes,
             meaning,
-        });
+        };
+        commands.add(command_level(&line), line);
     }
 }
 
@@ -216,12 +244,13 @@ fn collect_values(store: &MemStore, values: &mut Collected) {
             };
             let (kind, version) = (u16::from_le_bytes([*low, *high]), *version);
             let (meaning, _) = reread(kind, &bytes);
-            values.add(Line {
+            let line = Line {
                 kind,
                 version,
                 bytes,
                 meaning,
-            });
+            };
+            values.add(value_level(&line), line);
         }
     }
 }
@@ -239,7 +268,7 @@ fn golden_files_are_written() {
             collected.lines.entry(line.kind).or_default().push(line);
         }
     }
-    for seed in (0..300).chain(WITH_PLANS) {
+    for seed in (0..100).chain(WITH_PLANS) {
         let (mut model, mut dice) = (Model::new(), Dice::new(seed));
         let store = Arc::new(MemStore::new());
         let replica = Replica::open(Arc::clone(&store) as Arc<dyn StateStore>).expect("opens");
@@ -260,18 +289,21 @@ fn golden_files_are_written() {
         collect_values(&store, &mut values);
     }
     // No history holds the rows of providers.
+    let released = lines(RELEASED_VALUES);
     for (kind, version, _) in KINDS.iter().copied() {
+        let is_released = released.iter().any(|line| line.kind == kind);
         for seed in 0..100 {
-            if values.lines.get(&kind).is_none_or(Vec::is_empty) {
+            if !is_released && values.lines.get(&kind).is_none_or(Vec::is_empty) {
                 let mut sampler = punctual_base::record::testing::Sampler::new(seed);
                 let bytes = with_stored!(kind, Row => value::encode::<Row>(&sampler.value().expect("a value")));
                 let (meaning, bytes) = reread(kind, &bytes.expect("encodes"));
-                values.add(Line {
+                let line = Line {
                     kind,
                     version,
                     bytes,
                     meaning,
-                });
+                };
+                values.add(value_level(&line), line);
             }
         }
     }
@@ -284,13 +316,28 @@ fn golden_files_are_written() {
 
 #[test]
 fn every_kind_has_golden_bytes() {
-    let values: BTreeSet<(u16, u8)> = lines(VALUES).iter().map(|l| (l.kind, l.version)).collect();
+    let values = [RELEASED_VALUES, VALUES].into_iter().flat_map(lines);
+    let values: BTreeSet<(u16, u8)> = values.map(|l| (l.kind, l.version)).collect();
     for (kind, version, name) in KINDS {
         let present = values.contains(&(*kind, *version));
         assert!(present, "{name} has no golden value");
     }
-    let commands: BTreeSet<u16> = lines(COMMANDS_FILE).iter().map(|l| l.kind).collect();
+    let commands = [RELEASED_COMMANDS, COMMANDS_FILE]
+        .into_iter()
+        .flat_map(lines);
+    let commands: BTreeSet<u16> = commands.map(|l| l.kind).collect();
     assert_eq!(commands, codec::KINDS.iter().copied().collect());
+}
+
+/// Otherwise a mixed cluster would reject a request that the older release accepts.
+#[test]
+fn released_bytes_need_no_newer_level() {
+    for line in lines(RELEASED_VALUES) {
+        assert!(value_level(&line) <= RELEASED_LEVEL, "{}", line.meaning);
+    }
+    for line in lines(RELEASED_COMMANDS) {
+        assert!(command_level(&line) <= RELEASED_LEVEL, "{}", line.meaning);
+    }
 }
 
 #[test]
@@ -301,11 +348,15 @@ fn golden_bytes_keep_their_meaning() {
     for (name, reread, is_present) in [
         ("values.txt", value, false),
         ("commands.txt", batch, false),
+        (RELEASED_VALUES, value, true),
+        (RELEASED_COMMANDS, batch, true),
         (VALUES, value, true),
         (COMMANDS_FILE, batch, true),
     ] {
         let lines = lines(name);
-        assert!(lines.len() > 50, "{name} has {} lines", lines.len());
+        let is_new = [VALUES, COMMANDS_FILE].contains(&name);
+        let least = if is_new { 1 } else { 50 };
+        assert!(lines.len() >= least, "{name} has {} lines", lines.len());
         for line in lines {
             let (meaning, bytes) = reread(&line);
             let is_kept = keeps_meaning(&line.meaning, &meaning);

@@ -90,7 +90,10 @@ impl Model {
 
     fn audit_operation(&mut self, verb: &str, id: OperationId) {
         let tenant = self.operations[&id].tenant.0;
-        let target = format!("{}/{id}", self.tenants[&tenant].id);
+        let mut target = format!("{}/{id}", self.tenants[&tenant].id);
+        if verb == "create" && self.cluster.level() > 2 {
+            target = [target, self.operations[&id].spec.summary()].join(" ");
+        }
         self.audit(tenant, &format!("operation.{verb}"), target);
     }
 

@@ -3,6 +3,8 @@
 use super::{Answer, Model, Planned, demand, timer};
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_model::command::Actor;
+use punctual_model::command::Expect;
+use punctual_model::command::executions::CancelExecution;
 use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::command::schedules::{
     DeleteSchedule, PauseSchedule, Plan, PutSchedule, RemoveSchedule, ResumeSchedule, Seen, Step,
@@ -229,6 +231,19 @@ impl Model {
             "schedule.delete",
             self.schedule_name(tenant, &command.id),
         );
+        for id in &gone.status.open {
+            if let Some(mode) = command.cancel_open
+                && self.open.contains_key(&(tenant, id.to_string()))
+            {
+                let cancel = CancelExecution {
+                    tenant: command.tenant.clone(),
+                    id: id.clone(),
+                    mode,
+                    expect: Expect::Any,
+                };
+                self.cancel(&cancel).expect("it is open");
+            }
+        }
         gone.row.revision = self.revision();
         gone.wrote(Written::Deleted)
     }

@@ -146,7 +146,7 @@ impl Model {
         let history = self.history.keys().find(is_history).cloned();
         if let Some(planned) = next(&self.schedules, (b'S', no), cursor) {
             let id = planned.row.id.clone();
-            let _or_later = self.delete_schedule(&DeleteSchedule { tenant, id, expect });
+            let _or_later = self.delete_schedule(&DeleteSchedule::new(tenant, id, expect));
         } else if let Some(open) = next(&self.open, (b'E', no), cursor) {
             let (id, mode) = (open.row.id.clone(), CancelMode::Now);
             self.cancel(&CancelExecution {

@@ -337,13 +337,47 @@ fn limits_do_what_the_model_does() {
     );
 }
 
+/// Dense work at level 1, so that dead letters lack groups, and then their maintenance at the newest level.
+#[test]
+fn dead_letter_maintenance_does_what_the_model_does() {
+    let (mut dropped, mut grouped) = (0, 0);
+    for seed in 0..12 {
+        let real = Real::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        for index in 1..=40 {
+            let mut batch = generate::limits::batch(&model, &mut dice);
+            if index > 25 {
+                let raise = RaiseLevel {
+                    to: 3,
+                    cluster_id: 1,
+                };
+                let maintain = generate::dead_letters::command(&model, &mut dice);
+                batch
+                    .commands
+                    .extend([raise.into(), maintain].map(Envelope::leader));
+            }
+            step(&mut model, index, &batch, &real)
+                .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        }
+        let states = model.queues.values().filter_map(|row| row.dead_letters);
+        dropped += states.map(|state| state.dropped).sum::<u64>();
+        let raised_at = model.now.minus(Millis(14 * 700));
+        let was_grouped_later = |record: &&Record| matches!(record, Record::Final(done) if done.finished_at < raised_at && done.error_group.is_some());
+        grouped += model.history.values().filter(was_grouped_later).count();
+    }
+    assert!(
+        dropped > 0 && grouped > 0,
+        "{dropped} dropped, {grouped} grouped"
+    );
+}
+
 /// Deletes every schedule and cancels every execution.
 fn end_everything(model: &Model) -> Batch {
     let expect = Expect::Any;
     let tenant = |no: &u32| model.tenants[no].id.clone();
     let schedules = model.schedules.iter().map(|((no, _), planned)| {
         let (tenant, id) = (tenant(no), planned.row.id.clone());
-        Command::from(DeleteSchedule { tenant, id, expect })
+        Command::from(DeleteSchedule::new(tenant, id, expect))
     });
     let executions = model.open.iter().map(|((no, _), open)| {
         Command::from(CancelExecution {

@@ -11,15 +11,26 @@ use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
+use punctual_model::command::Expect;
+use punctual_model::command::executions::CancelExecution;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{DeleteSchedule, RemoveSchedule};
 use punctual_model::execution::{ExecutionState, FinalReason};
 use punctual_model::schedule::{GENERATIONS_MAX, Schedule, ScheduleState, ScheduleStatus};
 use punctual_store::{Family, keys};
 
-/// Deletes a schedule; its open executions stay, but for those that were buffered, and so does its history. One that was created by this very entry answers
-/// `Superseded`: a later schedule of the name would have the same incarnation.
+/// Weight of a deletion that cancels open executions. There may be 1,000, but a command heavier than the share of an entry that
+/// is kept for requests could wait for ever on a busy leader.
+const OPEN_WEIGHT: usize = 250;
+
+/// Deletes a schedule and ends its buffered executions. Its history stays, and so do its other open executions unless
+/// `cancel_open` is set. One that was created by this very entry answers `Superseded`: a later schedule of the name would have
+/// the same incarnation.
 impl Apply for DeleteSchedule {
+    fn weight(&self) -> usize {
+        self.cancel_open.map_or(1, |_| OPEN_WEIGHT)
+    }
+
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
     }
@@ -42,8 +53,22 @@ impl Apply for DeleteSchedule {
         if schedule.incarnation == context.token {
             return Ok(Err(Refusal::Superseded));
         }
+        let mut open = status.open.clone();
+        open.retain(|id| !status.buffered.contains(id));
+        // First the schedule, so that no cancellation starts a buffered execution or plans another occurrence.
         erase(context, &schedule, status)?;
         context.audit(tenant, "schedule.delete", target(&self.tenant, &self.id))?;
+        if let Some(mode) = self.cancel_open {
+            for id in open {
+                let cancel = CancelExecution {
+                    tenant: self.tenant.clone(),
+                    id,
+                    mode,
+                    expect: Expect::Any,
+                };
+                let _never_refused = cancel.apply(context)?;
+            }
+        }
         schedule.revision = context.revision();
         Ok(Ok(answer(Written::Deleted, &schedule)))
     }

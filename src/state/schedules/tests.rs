@@ -491,6 +491,37 @@ fn a_deleted_schedule_leaves_its_open_executions_and_can_be_made_anew() {
 }
 
 #[test]
+fn a_deletion_with_cancel_open_ends_ready_work_and_stops_leased_work() {
+    use punctual_model::command::executions::CancelMode;
+    use punctual_model::command::schedules::DeleteSchedule;
+    for mode in [CancelMode::Request, CancelMode::Now] {
+        let mut world = World::new();
+        world.raise_level(3);
+        let mut put = a_put("s");
+        put.spec.overlap.policy = punctual_model::policy::Overlap::Allow;
+        world.put_seen(put);
+        world.advance(Millis::minutes(2));
+        let steps = vec![create(minute(1)), create(minute(2))];
+        let made = world.fired("s", steps, plan(minute(2), Some(minute(3))));
+        world.grant("w", &made[0]);
+        let unrelated = world.plain();
+        let id = ScheduleId::new("s").expect("a name");
+        let delete = DeleteSchedule {
+            cancel_open: Some(mode),
+            ..DeleteSchedule::new(TenantId::default_tenant(), id, Expect::Any)
+        };
+        assert_eq!(did(&world.one(delete.into())), Written::Deleted);
+        let state = |id| world.ended(id).map(|done| done.execution.state);
+        assert_eq!(state(&made[1]), Some(ExecutionState::Cancelled));
+        match mode {
+            CancelMode::Request => assert!(world.lease(&made[0]).expect("leased").cancel_requested),
+            CancelMode::Now => assert_eq!(state(&made[0]), Some(ExecutionState::Cancelled)),
+        }
+        assert!(world.open(&unrelated).is_some());
+    }
+}
+
+#[test]
 fn an_entry_does_not_delete_what_it_created() {
     let mut world = World::new();
     let put = Envelope::leader(Command::Schedule(ScheduleCommand::Put(Box::new(a_put(
@@ -500,6 +531,7 @@ fn an_entry_does_not_delete_what_it_created() {
         punctual_model::command::schedules::DeleteSchedule {
             tenant: TenantId::default_tenant(),
             id: ScheduleId::new("s").expect("a name"),
+            cancel_open: None,
             expect: Expect::Any,
         },
     )));

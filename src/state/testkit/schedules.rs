@@ -189,6 +189,7 @@ impl World {
             tenant: TenantId::default_tenant(),
             id: schedule_id(id),
             expect: Expect::Any,
+            cancel_open: None,
         })))
     }
 

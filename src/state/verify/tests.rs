@@ -34,6 +34,7 @@ fn a_full_world() -> World {
     unique.unique = Some(UniqueKey {
         key: "u".into(),
         on_conflict: OnConflict::Reject,
+        keep_latest: false,
     });
     unique.id = ExecutionId::new("order-1").ok();
     world.submit(unique);

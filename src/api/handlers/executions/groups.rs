@@ -54,7 +54,9 @@ async fn groups(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let rights = call.rights.clone();
     let found = api.long_read(move |api| {
         let no = tenant_no(&api.replica.resident(), &tenant)?;
-        let (mut groups, is_whole) = Listing::of(&api.replica).dead_groups(no)?;
+        let listing = Listing::of(&api.replica);
+        let (mut groups, is_whole) = listing.dead_groups(no)?;
+        let is_whole = is_whole && listing.all_grouped(no)?;
         let resident = api.replica.resident();
         groups.retain(|(_, row)| rights.reaches_work_in(&resident, row.queue));
         let complete = is_whole && groups.len() <= limits::DEAD_LETTER_GROUPS.longest();

@@ -1,5 +1,6 @@
 //! Deleting, pausing, resuming, triggering and backfilling.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::write::shown_after;
@@ -14,10 +15,17 @@ use crate::issues::{At, Issues};
 use crate::problem::Error;
 use crate::reads::schedule_rows;
 use crate::reply::Reply;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::time::Timestamp;
+use punctual_calendar::Compiled;
 use punctual_calendar::planner::CatchUp;
-use punctual_leader::operations::count_times;
+use punctual_leader::operations::{Count, count_times};
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_model::operation::{BackfillRange, OperationAction, Selection};
+use punctual_model::schedule::Schedule;
+use punctual_state::history::class_for;
+use punctual_state::reader::lists::Listing;
+use punctual_state::resident::Resident;
 use punctual_wire as wire;
 use punctual_wire::limits;
 
@@ -133,28 +141,72 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
         from,
         to,
         overlap: body.overlap.map(overlap_kind),
+        skip_succeeded: call.flag("skip_succeeded")?,
     };
     wanted.range = Some(range);
-    let rule = {
+    let (no, rule) = {
         let reader = api.state(&call);
         let (row, status) = schedule_rows(&reader, &tenant, &id)?;
         wanted.selection.queue = reader.queue_name(row.queue).map(ToString::to_string);
+        if range.skip_succeeded {
+            check_successes_are_kept(&reader, &row, from, now)?;
+        }
         drop(reader);
-        api.compile(&call, &tenant, (&row, &status))?
+        (row.tenant, api.compile(&call, &tenant, (&row, &status))?)
     };
-    let most = &limits::BACKFILL_TIMES;
-    let found = api.long_read(move |_| Ok(count_times(&rule, range, most.max)));
+    let found = api.long_read(move |api| count_backfill(api, (no, &id), &rule, range));
     let found = found.await?;
-    let mut issues = Issues::default();
-    if found.matched > most.max {
-        let detail = format!(
-            "begins a range with more than {} nominal times: backfill it in parts",
-            most.max
-        );
-        issues.add(&root.key("from"), "too_long", detail);
-    }
-    issues.finish()?;
     let purpose = api.purpose(&call, body.reason)?;
     let done = api.begin_operation(&call, &tenant, (wanted, &found), &purpose);
     began_reply(&api, &call, &done.await?, found)
+}
+
+/// Rejects a range in which a time may have succeeded although history no longer says so: it would run again.
+fn check_successes_are_kept(
+    resident: &Resident,
+    row: &Schedule,
+    from: Timestamp,
+    now: Timestamp,
+) -> Result<(), Error> {
+    let kept = class_for(
+        resident,
+        (row.tenant, row.queue),
+        wire::ExecutionState::Succeeded,
+    )
+    .span();
+    let earliest = now.minus(kept);
+    let mut issues = Issues::default();
+    if from.max(row.created_at.shown()) < earliest {
+        let detail = format!(
+            "is too early for skip_succeeded: successful executions are kept for {}, so it is not known which times before \
+             {earliest} succeeded; start later than that, or backfill the older times without skip_succeeded",
+            wire::Span::from(kept)
+        );
+        issues.add(&At::Root.key("from"), "invalid", detail);
+    }
+    issues.finish()
+}
+
+/// Counts the times that a backfill would run. Blocks on the disk.
+fn count_backfill(
+    api: &Api,
+    (tenant, id): (TenantNo, &ScheduleId),
+    rule: &Compiled,
+    range: BackfillRange,
+) -> Result<Count, Error> {
+    let most = limits::BACKFILL_TIMES.max;
+    let all = count_times(rule, range, &BTreeSet::new(), most);
+    let mut issues = Issues::default();
+    if all.matched > most {
+        let detail =
+            format!("begins a range with more than {most} nominal times: backfill it in parts");
+        issues.add(&At::Root.key("from"), "too_long", detail);
+    }
+    issues.finish()?;
+    if !range.skip_succeeded {
+        return Ok(all);
+    }
+    let left_out =
+        Listing::of(&api.replica).succeeded_or_open(tenant, id, &(range.from..range.to))?;
+    Ok(count_times(rule, range, &left_out, most))
 }

@@ -55,6 +55,7 @@ fn a_dead_letter_runs_again_once_with_all_that_it_had() {
     wanted.unique = Some(UniqueKey {
         key: "u".into(),
         on_conflict: OnConflict::Reject,
+        keep_latest: false,
     });
     let dead = world.submit(wanted.clone());
     kill(&mut world, &dead);

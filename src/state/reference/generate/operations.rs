@@ -3,14 +3,16 @@
 use super::{Dice, queue, schedules, tenant, work};
 use crate::reference::Model;
 use punctual_base::ids::{OperationId, Revision};
-use punctual_base::time::Millis;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::executions::{CancelMode, ExecutionCommand};
 use punctual_model::command::operations::{
     CreateOperation, OperationCommand, OperationItem, Steer, SteerOperation, StepOperation,
     UpdateSchedule,
 };
 use punctual_model::command::schedules::ScheduleCommand;
-use punctual_model::operation::{OperationAction, OperationSpec, ScheduleChanges, Selection};
+use punctual_model::operation::{
+    BackfillRange, OperationAction, OperationSpec, ScheduleChanges, Selection,
+};
 
 pub(super) fn command(model: &Model, dice: &mut Dice) -> OperationCommand {
     let all: Vec<_> = model.operations.values().collect();
@@ -51,7 +53,12 @@ fn create(dice: &mut Dice) -> CreateOperation {
             canary: *dice.pick(&[0, 1, 2]),
             max_failed: *dice.pick(&[0, 50, 100]),
             mode: *dice.pick(&[CancelMode::Request, CancelMode::Now]),
-            range: None,
+            range: dice.fork().maybe(|dice| BackfillRange {
+                from: Timestamp::EPOCH,
+                to: Timestamp::EPOCH.plus(Millis(60_000)),
+                overlap: None,
+                skip_succeeded: dice.once_in(2),
+            }),
             ramp: Millis(*dice.pick(&[0, 60_000])),
             changes: dice.maybe(|dice| ScheduleChanges {
                 queue: dice.maybe(queue),

@@ -5,6 +5,7 @@ use crate::reference::{Model, Planned};
 use punctual_base::ids::{CalendarId, ExecutionId, Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::{CalendarSpec, RuleSpec, When, ZoneRelease, ZoneTable};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::executions::CancelMode;
 use punctual_model::command::operations::BackfillOccurrence;
 use punctual_model::command::schedules::{
     DeleteSchedule, FireOccurrences, PauseSchedule, Plan, PutCalendar, PutSchedule, PutZones,
@@ -62,6 +63,7 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> ScheduleCommand {
                 expect: expect(target.known.map(|p| p.row.revision), dice),
                 tenant: target.tenant,
                 id: target.id,
+                cancel_open: dice.fork().maybe(|dice| *dice.pick(CancelMode::ALL)),
             })
         }
         7 => {

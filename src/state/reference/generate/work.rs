@@ -210,6 +210,7 @@ fn submit(model: &Model, dice: &mut Dice) -> ExecutionCommand {
         unique: dice.once_in(4).then(|| UniqueKey {
             key: dice.word(&["u1", "u2"]).to_owned(),
             on_conflict: *dice.pick(OnConflict::ALL),
+            keep_latest: dice.fork().once_in(2),
         }),
         traceparent: dice.once_in(4).then(|| "00-trace".to_owned()),
         fingerprint: dice.below(2) as u64,

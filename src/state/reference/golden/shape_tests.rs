@@ -1,4 +1,5 @@
-//! The shapes of all stored and logged types: `tests/golden/shapes.txt`, one line for each struct and variant.
+//! The shapes of all stored and logged types, one line for each struct and variant. `tests/golden/shapes.txt` holds the released
+//! shapes and never changes; `shapes3.txt` holds the lines that differ at feature level 3.
 //!
 //! Types only grow, and what grew has a row in [`ADDED`], by which old bytes are read: a field that was moved, renamed,
 //! retyped or forgotten there fails here. `cargo test -p punctual-state golden -- --ignored` writes the file, never against that rule.
@@ -15,7 +16,8 @@ use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::control::PlanStatus;
 
-const SHAPES: &str = "shapes.txt";
+const RELEASED_SHAPES: &str = "shapes.txt";
+const SHAPES: &str = "shapes3.txt";
 /// Values looked at for each type, and outcomes, whose variants lie deeper: enough to see all of them.
 const VALUES_SEEN: u32 = 200;
 const OUTCOMES_SEEN: u32 = 20_000;
@@ -40,10 +42,24 @@ fn present() -> Vec<String> {
     sampler.shapes(ADDED)
 }
 
-fn kept() -> Vec<String> {
-    let text = fs::read_to_string(file(SHAPES)).unwrap_or_default();
+fn kept(name: &str) -> Vec<String> {
+    let text = fs::read_to_string(file(name)).unwrap_or_default();
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines.map(str::to_owned).collect()
+}
+
+/// Whether a word of a shape is marked with a level that no release has.
+fn is_unreleased(word: &str) -> bool {
+    let level = word.rsplit_once('@').and_then(|(_, n)| n.parse().ok());
+    level.is_some_and(|level: u16| level > RELEASED_LEVEL)
+}
+
+/// The shapes that differ from the released ones. Fails unless they only grew.
+fn grown() -> Vec<String> {
+    let (released, mut now) = (kept(RELEASED_SHAPES), present());
+    assert_eq!(broken(&released, &now), Vec::<String>::new());
+    now.retain(|line| !released.contains(line));
+    now
 }
 
 /// What of `now` is no growth of `then`.
@@ -61,28 +77,24 @@ fn broken(then: &[String], now: &[String]) -> Vec<String> {
     let unmarked = now.iter().filter(|line| {
         let then = line_of(then, line);
         let added = line.strip_prefix(then.as_str()).unwrap_or_default();
-        !added.split_whitespace().all(|word| word.contains('@'))
+        !added.split_whitespace().all(is_unreleased)
     });
     let gone = gone.map(|line| format!("changed or gone: {line}"));
-    let unmarked = unmarked.map(|line| format!("has no row in record::ADDED: {line}"));
+    let unmarked =
+        unmarked.map(|line| format!("has no row of a new level in record::ADDED: {line}"));
     gone.chain(unmarked).collect()
 }
 
 #[test]
 fn stored_types_are_those_of_the_file() {
-    let (then, now) = (kept(), present());
-    assert_eq!(broken(&then, &now), Vec::<String>::new());
     let hint = "write the new ones with `cargo test -p punctual-state golden -- --ignored`";
-    assert_eq!(now, then, "{hint}");
+    assert_eq!(grown(), kept(SHAPES), "{hint}");
 }
 
 #[test]
 #[ignore = "writes the shapes of what was added"]
 fn shapes_are_written() {
-    let (then, now) = (kept(), present());
-    if !then.is_empty() {
-        assert_eq!(broken(&then, &now), Vec::<String>::new());
-    }
+    let now = grown();
     let head = "# struct or variant, then its fields; written by `cargo test -p punctual-state golden -- --ignored`\n";
     fs::write(file(SHAPES), format!("{head}{}\n", now.join("\n"))).expect("writes");
 }
@@ -91,14 +103,15 @@ fn shapes_are_written() {
 fn only_marked_growth_is_growth() {
     let lines = |text: &str| text.split('/').map(str::to_owned).collect::<Vec<_>>();
     let then = lines("A x:u8/B::C=0");
-    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@2/B::C=0/B::D=1@2/E@3 z:u8@3"] {
+    for good in ["A x:u8/B::C=0", "A x:u8 y:?u8@3/B::C=0/B::D=1@3/E@3 z:u8@3"] {
         assert!(broken(&then, &lines(good)).is_empty(), "{good}");
     }
     for bad in [
         "A x:u8 y:u8/B::C=0",
-        "A y:?u8@2 x:u8/B::C=0",
+        "A x:u8 y:?u8@2/B::C=0",
+        "A y:?u8@3 x:u8/B::C=0",
         "A x:u16/B::C=0",
-        "A x:u8/B::D=0@2/B::C=1",
+        "A x:u8/B::D=0@3/B::C=1",
         "A x:u8",
         "A x:u8/B::C=0/E z:u8",
     ] {

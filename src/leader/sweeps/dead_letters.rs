@@ -1,0 +1,85 @@
+//! The sweep that keeps dead letters within their queue's limit and groups those from before feature level 2.
+//!
+//! Callers: the office, as a job. Grouping reads all history once in a cluster's life; a new leader starts an unfinished pass again.
+
+use std::collections::BTreeMap;
+
+use super::Swept;
+use punctual_base::fault::Fault;
+use punctual_base::ids::QueueNo;
+use punctual_base::time::Millis;
+use punctual_base::width;
+use punctual_model::command::admin::{AdminCommand, MaintainDeadLetters};
+use punctual_state::reader::lists::Listing;
+use punctual_state::replica::Replica;
+use punctual_state::resident::Resident;
+
+/// How often limits are checked.
+pub const EVERY: Millis = Millis::secs(10);
+/// Pause while more is over a limit: long enough for the last command to be applied.
+const WHILE_BEHIND: Millis = Millis(100);
+/// The pause after a check is at least a millisecond for so many rows, so that large histories take a small share of one core.
+const ROWS_PER_MS: usize = 10;
+
+/// How the sweep goes on.
+#[derive(Clone, Debug, Default)]
+pub struct Next {
+    /// After this pause.
+    pub pause: Millis,
+    /// Grouping continues at this key of history; empty: at the start.
+    pub from: Vec<u8>,
+}
+
+fn limits(resident: &Resident) -> BTreeMap<QueueNo, u64> {
+    let queues = resident.queues.iter();
+    queues
+        .filter_map(|(no, row)| Some((*no, row.dead_letters?.max?)))
+        .collect()
+}
+
+/// Whether the sweep may find anything.
+#[must_use]
+pub fn is_needed(resident: &Resident) -> bool {
+    resident.cluster.level() >= 3
+        && (!resident.cluster.dead_letters_grouped || !limits(resident).is_empty())
+}
+
+/// One step of the sweep. Limits wait until everything is grouped, because the groups hold the counts. Blocks on the disk.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+pub fn check(replica: &Replica, from: Vec<u8>) -> Result<Swept, Fault> {
+    let (limits, is_grouped) = {
+        let resident = replica.resident();
+        (limits(&resident), resident.cluster.dead_letters_grouped)
+    };
+    let listing = Listing::of(replica);
+    let mut command = MaintainDeadLetters::default();
+    let mut next = Next::default();
+    if is_grouped {
+        let found = listing.over_limit(&limits)?;
+        next.pause = match found.is_full() {
+            true => WHILE_BEHIND,
+            false => EVERY.max(Millis(width::to_u64(found.cost / ROWS_PER_MS))),
+        };
+        command.over_limit = found.items;
+    } else {
+        let is_first = from.is_empty();
+        let found = listing.ungrouped(from)?;
+        // A cluster without history writes nothing, so that it stays idle.
+        let is_empty = is_first && !found.has_history;
+        command.all_grouped = found.next.is_none() && !is_empty;
+        command.ungrouped = found.items;
+        match found.next {
+            Some(key) => next.from = key,
+            None if is_empty => next.pause = EVERY,
+            None => next.pause = WHILE_BEHIND,
+        }
+    }
+    let has_work = command != MaintainDeadLetters::default();
+    Ok(Swept {
+        commands: Vec::from_iter(has_work.then_some(AdminCommand::MaintainDeadLetters(command))),
+        dead_letters: Some(next),
+        ..Swept::default()
+    })
+}

@@ -1,0 +1,126 @@
+//! The leader's sweeps over dead letters: limits, expiry, and groups for those of an old release.
+
+use super::operations::dead_letters;
+use super::*;
+use punctual_model::command::admin::{PutDeadLetterLimit, PutQueue};
+use punctual_model::queue::{DeadLetterState, QueueSpec};
+use punctual_state::reader::lists::Listing;
+
+fn state(cluster: &Cluster) -> DeadLetterState {
+    let replica = cluster.replica();
+    let resident = replica.resident();
+    let row = &resident.queues[&resident.queue_numbers[&queue("work")]];
+    row.dead_letters.unwrap_or_default()
+}
+
+/// How many dead letters the groups count, and whether that is all of them.
+fn grouped(cluster: &Cluster) -> (u64, bool) {
+    let listing = Listing::of(&cluster.replica());
+    let (groups, _) = listing.dead_groups(TenantNo::DEFAULT).expect("readable");
+    let is_all = listing.all_grouped(TenantNo::DEFAULT).expect("readable");
+    (groups.iter().map(|(_, row)| row.count).sum(), is_all)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_drops_the_oldest_dead_letters() {
+    use punctual_state::reader::Found;
+    use punctual_state::reader::lists::{Search, Size};
+    let cluster = Cluster::one(41).await;
+    let leader = cluster.leader().await;
+    // More than one command drops.
+    dead_letters(&leader, 600).await;
+    cluster.pass(1_000).await;
+    let between = leader.now();
+    cluster.pass(1_000).await;
+    dead_letters(&leader, 5).await;
+    cluster.pass(30_000).await;
+    assert_eq!(grouped(&cluster), (605, true), "no limit by default");
+    let limit = PutDeadLetterLimit {
+        queue: queue("work"),
+        max: Some(5),
+    };
+    leader
+        .submit(vec![envelope(limit.into())])
+        .await
+        .expect("an answer");
+    cluster.pass(15_000).await;
+    assert_eq!((grouped(&cluster).0, state(&cluster).dropped), (5, 600));
+    let is_new = |found: &Found| matches!(found, Found::Final(done) if done.finished_at > between);
+    let listing = Listing::of(&cluster.replica());
+    let page = listing.search_final(
+        TenantNo::DEFAULT,
+        &Search::default(),
+        None,
+        Size::of(10),
+        is_new,
+    );
+    assert_eq!(page.expect("readable").items.len(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_dead_letters_are_counted_on_their_queue() {
+    let cluster = Cluster::one(42).await;
+    let leader = cluster.leader().await;
+    let mut spec = QueueSpec::default();
+    spec.retention.dead_lettered = Some(Millis::hours(1));
+    let put = PutQueue {
+        queue: queue("work"),
+        spec,
+        expect: Expect::Any,
+    };
+    leader
+        .submit(vec![envelope(put.into())])
+        .await
+        .expect("an answer");
+    dead_letters(&leader, 3).await;
+    assert_eq!(state(&cluster), DeadLetterState::default());
+    cluster.pass(70 * 60_000).await;
+    let state = state(&cluster);
+    assert_eq!((state.expired, state.dropped), (3, 0));
+    assert!(state.last_removed_at.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_from_before_groups_are_grouped_after_the_upgrade() {
+    let cluster = Cluster::new(43, 3);
+    cluster.others_read(&[1, 1]);
+    cluster.elect(0);
+    let leader = cluster.leader().await;
+    dead_letters(&leader, 510).await;
+    assert_eq!(grouped(&cluster), (0, false));
+    cluster.others_read(&[3, 3]);
+    cluster.pass(15_000).await;
+    assert!(cluster.replica().resident().cluster.dead_letters_grouped);
+    assert_eq!(grouped(&cluster), (510, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_that_falls_behind_reports_its_backlog() {
+    let cluster = Cluster::one(44).await;
+    let leader = cluster.leader().await;
+    // Chosen ids cut a sweep sooner than other rows do.
+    let cancelled = (0..1_000).flat_map(|n| {
+        use punctual_model::command::executions::{CancelExecution, CancelMode};
+        let id = ExecutionId::new(&format!("e{n}")).expect("a good name");
+        let mut submit = submission(&queue("work"), leader.now(), template());
+        if let Command::Execution(ExecutionCommand::Submit(wanted)) = &mut submit.command {
+            wanted.id = Some(id.clone());
+        }
+        let cancel = CancelExecution {
+            tenant: TenantId::default_tenant(),
+            id,
+            mode: CancelMode::Now,
+            expect: Expect::Any,
+        };
+        [submit, envelope(cancel.into())]
+    });
+    leader.submit(cancelled.collect()).await.expect("an answer");
+    let backlog_after = |days| {
+        let now = leader.now().plus(Millis::days(days));
+        let swept = crate::sweeps::check_retention(&cluster.replica(), now, None);
+        swept.expect("readable").backlog
+    };
+    assert_eq!(backlog_after(29), Millis::ZERO);
+    // They are kept for 30 days, in buckets of one day.
+    assert!((Millis::days(9)..=Millis::days(10)).contains(&backlog_after(40)));
+}

@@ -1,0 +1,124 @@
+//! A queue's dead letter limit, and the commands with which the leader maintains dead letters.
+//!
+//! Callers: [`crate::apply`]. The leader finds the dead letters through `reader::lists`; apply checks each one again, so a
+//! repeated or outdated command removes nothing that it should not.
+
+use crate::admin::written;
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::context::Context;
+use crate::history::{Place, is_kept};
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use crate::{dead_groups, executions};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_model::command::admin::{DeadLetterRef, MaintainDeadLetters, PutDeadLetterLimit};
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::execution::{ExecutionState, FinalExecution};
+use punctual_model::retention::RetentionClass;
+use punctual_store::{Family, keys};
+
+/// Leaves the queue's revision as it is: the limit is not part of its definition.
+impl Apply for PutDeadLetterLimit {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let Some(queue) = context.queue(&self.queue) else {
+            return Ok(Err(Refusal::QueueNotFound));
+        };
+        if limit(context, queue) == self.max {
+            return Ok(Ok(written(Written::Unchanged, context.revision())));
+        }
+        if let Some(row) = context.queue_mut(queue) {
+            row.dead_letters.get_or_insert_default().max = self.max;
+        }
+        context.audit(
+            NO_TENANT,
+            "queue.limit_dead_letters",
+            self.queue.to_string(),
+        )?;
+        Ok(Ok(written(Written::Updated, context.revision())))
+    }
+}
+
+impl Apply for MaintainDeadLetters {
+    fn weight(&self) -> usize {
+        1 + self.expired.len() + self.over_limit.len() + self.ungrouped.len()
+    }
+
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        for (queue, count) in &self.expired {
+            count_removed(context, *queue, *count, 0);
+        }
+        for (item, max) in &self.over_limit {
+            if let Some(done) = load(context, item)?
+                && limit(context, done.execution.queue) == Some(*max)
+            {
+                executions::erase_final(context, &done, place(item))?;
+                count_removed(context, done.execution.queue, 0, 1);
+            }
+        }
+        for item in &self.ungrouped {
+            if let Some(mut done) = load(context, item)?.filter(|done| done.error_group.is_none()) {
+                dead_groups::enter(context, &mut done, place(item))?;
+                context.put(Family::History, key(item), &done)?;
+            }
+        }
+        if self.all_grouped {
+            context.cluster_mut().dead_letters_grouped = true;
+        }
+        Ok(Ok(Outcome::Done))
+    }
+}
+
+fn limit(context: &Context<'_>, queue: QueueNo) -> Option<u64> {
+    context.state.queues.get(&queue)?.dead_letters?.max
+}
+
+fn count_removed(context: &mut Context<'_>, queue: QueueNo, expired: u64, dropped: u64) {
+    let now = context.now;
+    if context.state.queues.contains_key(&queue)
+        && let Some(row) = context.queue_mut(queue)
+    {
+        let state = row.dead_letters.get_or_insert_default();
+        state.expired = state.expired.saturating_add(expired);
+        state.dropped = state.dropped.saturating_add(dropped);
+        state.last_removed_at = Some(now);
+    }
+}
+
+const fn place(item: &DeadLetterRef) -> Place {
+    (RetentionClass(item.class), item.bucket)
+}
+
+fn key(item: &DeadLetterRef) -> Vec<u8> {
+    keys::final_execution(
+        RetentionClass(item.class),
+        item.bucket,
+        item.tenant,
+        &item.id,
+    )
+}
+
+/// The dead letter that `item` names, if it is still kept.
+fn load(context: &Context<'_>, item: &DeadLetterRef) -> Result<Option<FinalExecution>, Fault> {
+    if !is_kept(
+        &context.state.cluster,
+        RetentionClass(item.class),
+        item.bucket,
+    ) {
+        return Ok(None);
+    }
+    let found: Option<FinalExecution> = context.get(Family::History, &key(item))?;
+    Ok(found.filter(|done| done.execution.state == ExecutionState::DeadLettered))
+}

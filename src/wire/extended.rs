@@ -1,0 +1,58 @@
+//! Response fields that were added to released types. Those types are exhaustive, so the additions stand beside them.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::Instant;
+
+/// A released response type together with the fields that it gained. In JSON both are one object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extended<T, A> {
+    /// The released fields.
+    #[serde(flatten)]
+    pub base: T,
+    /// The added fields. They have their defaults if the server is older.
+    #[serde(flatten)]
+    pub added: A,
+}
+
+impl<T, A> Extended<T, A> {
+    /// Joins the two.
+    pub const fn new(base: T, added: A) -> Self {
+        Self { base, added }
+    }
+}
+
+/// Fields added to [`AuditRecord`](crate::AuditRecord).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AuditRecordAdded {
+    /// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
+    pub filter: Option<String>,
+}
+
+/// Fields added to [`QueueStats`](crate::QueueStats).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct QueueStatsAdded {
+    /// The queue's dead letter limit, and how many dead letters the server removed.
+    pub dead_letters: DeadLetterStats,
+}
+
+/// A queue's dead letter limit, and how many dead letters of all tenants the server removed from the queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DeadLetterStats {
+    /// Most dead letters that each tenant keeps in the queue. `null`: no limit.
+    pub max: Option<u64>,
+    /// Dead letters removed because their retention ended.
+    pub expired: u64,
+    /// Dead letters removed because of `max`.
+    pub dropped: u64,
+    /// When the server last removed one for either reason.
+    pub last_removed_at: Option<Instant>,
+}
