@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::policy::{PauseInfo, RateLimit, RetryPolicy, Timeouts};
-use punctual_base::ids::{QueueId, Revision, TenantId};
+use punctual_base::ids::{QueueId, Revision, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::QueueOrder;
 
@@ -71,6 +71,8 @@ pub struct Queue {
     pub rate_tat_ns: u64,
     /// Its dead letter limit and removal counts. Outside `spec`, so that a client that does not know the limit cannot erase it.
     pub dead_letters: Option<DeadLetterState>,
+    /// The tenant whose work created it, and whose share of the cluster's queues it uses. `None`: an operator created it.
+    pub created_by: Option<TenantNo>,
 }
 
 /// The dead letter limit of a queue, and how many dead letters the server removed from it.

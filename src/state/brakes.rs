@@ -17,7 +17,7 @@ use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::{limits, notices, quotas};
 use punctual_base::fault::Fault;
-use punctual_base::ids::{Revision, TenantNo};
+use punctual_base::ids::{Revision, TenantId, TenantNo};
 use punctual_base::limits::{BRAKES, SPARED};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
@@ -53,6 +53,14 @@ impl Apply for PutBrake {
         let others = width::to_u64(context.state.brakes.len()) - u64::from(present.is_some());
         if let Err(refusal) = quotas::within(Quota::Brakes, BRAKES.max, others) {
             return Ok(Err(refusal));
+        }
+        if quotas::has_shares(context.state) && present.is_none() {
+            let tenants = context.state.brakes.keys().map(tenant_of);
+            let room =
+                quotas::within_share_of((Quota::Brakes, BRAKES.max), tenant_of(scope), tenants);
+            if let Err(refusal) = room {
+                return Ok(Err(refusal));
+            }
         }
         let was_slowed = present.is_some_and(|row| row.slowed.is_some());
         let revision = context.revision();
@@ -203,6 +211,13 @@ fn engage(brake: &mut Brake, now: Timestamp) {
         rate_tat_ns: 0,
     });
     spend_one(brake, now);
+}
+
+const fn tenant_of(scope: &BrakeScope) -> Option<&TenantId> {
+    match scope {
+        BrakeScope::Key { tenant, .. } => Some(tenant),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 
 use crate::context::{Context, QUEUES_MAX, shift};
 use crate::gates::{Gate, Subject};
+use crate::quotas::{has_shares, within_share};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, TenantNo};
 use punctual_model::command::Expect;
@@ -28,7 +29,7 @@ impl Context<'_> {
     /// Whether `tenant` may put work into `queue`, which exists or may still be created.
     ///
     /// # Errors
-    /// [`Refusal::QueueNotAllowed`]; [`Refusal::QuotaExceeded`] when the cluster has as many queues as it may.
+    /// [`Refusal::QueueNotAllowed`]; [`Refusal::QuotaExceeded`] when the cluster, or the tenant, has as many queues as it may.
     pub fn queue_admits(&self, queue: &QueueId, tenant: TenantNo) -> Result<(), Refusal> {
         let Some(no) = self.queue(queue) else {
             let current = self.state.queues.len() as u64;
@@ -39,7 +40,11 @@ impl Context<'_> {
                     current,
                 });
             }
-            return Ok(());
+            if !has_shares(self.state) {
+                return Ok(());
+            }
+            let own = self.state.queues_created.get(&tenant).copied().unwrap_or(0);
+            return within_share(Quota::Queues, QUEUES_MAX, own, current.saturating_sub(own));
         };
         if self.tenant_may_use(no, tenant) {
             Ok(())

@@ -158,17 +158,18 @@ fn tell(
     }
     let name = context.state.tenants.get(&tenant).map(|row| row.id.clone());
     let name = name.ok_or_else(|| Fault::invariant("a notice of no tenant"))?;
+    let cluster = &context.state.cluster;
     let payload = payload(
         notify,
         (event, name.as_str(), subject),
         (news, told.left_out),
-        context.state.cluster.corrections.shown(context.now),
+        (cluster.corrections.shown(context.now), cluster.level()),
     );
     *told = Told {
         at: Some(context.now),
         left_out: 0,
     };
-    let queue = context.ensure_queue(&notify.queue);
+    let queue = context.ensure_queue(&notify.queue, Some(tenant));
     let new = NewExecution {
         tenant,
         queue,

@@ -1,13 +1,16 @@
-//! Quotas of tenant and queue: whether there is room for one more execution.
+//! Quotas: whether there is room for one more execution, and each tenant's share of the cluster's limits.
 //!
-//! Callers: `state::executions`; `api` tells with it what the next occurrence of a schedule will meet. Invariant: looks at memory
-//! only.
+//! Callers: the commands that add rows; `api` predicts with it what the next occurrence of a schedule will meet.
+//! Invariant: looks at memory only.
 
 use crate::gates::{Gate, Subject};
 use crate::resident::Resident;
 use punctual_base::ids::{QueueNo, TenantNo};
+use punctual_base::limits::{KEYS, tenant_share};
+use punctual_base::width;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::{Execution, ExecutionState};
+use punctual_model::queue::KeyState;
 
 /// Whether the tenant may create one more execution in the queue (`None`: one that does not exist yet). `leaving` is an open one
 /// of the tenant that goes first.
@@ -61,3 +64,55 @@ pub(super) fn within(quota: Quota, limit: u64, current: u64) -> Result<(), Refus
         current,
     })
 }
+
+/// Whether tenants have shares of the cluster's limits. A cluster with one tenant keeps the whole limit for it.
+pub(super) fn has_shares(state: &Resident) -> bool {
+    state.cluster.level() >= 3 && state.tenants.len() > 1
+}
+
+/// Whether a tenant that uses `own` of a cluster's limit may use one more while other tenants use `others`.
+pub(super) fn within_share(quota: Quota, limit: u64, own: u64, others: u64) -> Result<(), Refusal> {
+    within(quota, limit, own.saturating_add(others))?;
+    within(quota, tenant_share(limit, others), own)
+}
+
+/// [`within_share`] for a new row, given the tenants of the existing rows. A row without a tenant has no share.
+pub(super) fn within_share_of<'a, T: PartialEq + ?Sized + 'a>(
+    (quota, limit): (Quota, u64),
+    tenant: Option<&T>,
+    rows: impl Iterator<Item = Option<&'a T>>,
+) -> Result<(), Refusal> {
+    let Some(tenant) = tenant else { return Ok(()) };
+    let (own, others) = rows.fold((0, 0), |(own, others), row| match row == Some(tenant) {
+        true => (own + 1, others),
+        false => (own, others + 1),
+    });
+    within_share(quota, limit, own, others)
+}
+
+/// Whether the tenant may give one more concurrency key a limit or a pause.
+pub(super) fn room_for_key(state: &Resident, tenant: TenantNo, key: &str) -> Result<(), Refusal> {
+    let present = state.keys.get(&(tenant, key.to_owned()));
+    let total = width::to_u64(state.keys.len());
+    if !has_shares(state) {
+        return present.map_or_else(|| within(Quota::Keys, KEYS.max, total), |_| Ok(()));
+    }
+    let is_set =
+        |row: &KeyState| row.max_leased.is_some() || row.rate.is_some() || row.paused.is_some();
+    // Below half of the limit no tenant is near its share, and counting takes time.
+    if present.is_some_and(is_set) || total < KEYS.max / 2 {
+        return Ok(());
+    }
+    let next = TenantNo(tenant.0.saturating_add(1));
+    let before = state.keys.range(..(tenant, String::new()));
+    let (mut own, mut others) = (total, 0);
+    // Parked work has rows too, without any limit on their number. They count only against their own tenant.
+    for (_, row) in before.chain(state.keys.range((next, String::new())..)) {
+        own -= 1;
+        others += u64::from(is_set(row));
+    }
+    within_share(Quota::Keys, KEYS.max, own, others)
+}
+
+#[cfg(test)]
+mod tests;

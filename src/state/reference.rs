@@ -34,7 +34,9 @@ mod trails;
 
 use std::collections::BTreeMap;
 
-use punctual_base::ids::{ExecutionId, OperationId, QueueId, Revision, ScheduleId, TenantId};
+use punctual_base::ids::{
+    ExecutionId, OperationId, QueueId, Revision, ScheduleId, TenantId, TenantNo,
+};
 use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
 use punctual_model::almanac::{Calendar, Zones};
@@ -183,6 +185,7 @@ impl Model {
             revision: Revision::default(),
             rate_tat_ns: 0,
             dead_letters: None,
+            created_by: None,
         };
         Self {
             now: Timestamp::EPOCH,
@@ -374,7 +377,7 @@ impl Model {
     }
 
     /// Finds or creates a queue.
-    fn queue_for(&mut self, id: &QueueId) -> u32 {
+    fn queue_for(&mut self, id: &QueueId, by: Option<u32>) -> u32 {
         if let Some(no) = self.queue(id) {
             return no;
         }
@@ -388,6 +391,7 @@ impl Model {
             revision: self.revision(),
             rate_tat_ns: 0,
             dead_letters: None,
+            created_by: by.map(TenantNo).filter(|_| self.cluster.level() > 2),
         };
         self.queues.insert(no, row);
         no

@@ -85,6 +85,8 @@ pub struct Resident {
     pub throttles: BTreeMap<PauseScope, Throttle>,
     /// Derived: queues that have `defaults`.
     pub with_defaults: BTreeSet<QueueNo>,
+    /// Derived: how many queues each tenant has created, without zeros.
+    pub queues_created: BTreeMap<TenantNo, u64>,
     /// Live leases.
     pub leases: BTreeMap<LeaseKey, Lease>,
     /// Derived: sums of `counts` by queue, without those that are all zero.
@@ -196,6 +198,7 @@ impl Resident {
                 revision: Revision::default(),
                 rate_tat_ns: 0,
                 dead_letters: None,
+                created_by: None,
             };
             self.insert_queue(QueueNo::DEFAULT, row);
         }
@@ -213,7 +216,12 @@ impl Resident {
         if row.spec.defaults.is_some() {
             self.with_defaults.insert(no);
         }
-        self.queues.insert(no, row);
+        let creator = row.created_by;
+        if self.queues.insert(no, row).is_none()
+            && let Some(tenant) = creator
+        {
+            *self.queues_created.entry(tenant).or_default() += 1;
+        }
     }
 
     /// Adds or replaces a token, derived index included.

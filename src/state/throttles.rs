@@ -10,7 +10,7 @@ use crate::gates::{Gate, Subject};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::{limits, quotas};
-use punctual_base::ids::{Revision, TenantNo};
+use punctual_base::ids::{Revision, TenantId, TenantNo};
 use punctual_base::limits::THROTTLES;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
@@ -77,11 +77,27 @@ pub(super) fn replace(context: &mut Context<'_>, row: Throttle) -> Result<(), Re
         THROTTLES.max,
         width::to_u64(all.len() - leaving.len()),
     )?;
+    if quotas::has_shares(context.state) && !all.contains_key(&row.scope) {
+        let staying = all.values().filter(|other| !other.is_over(context.now));
+        let tenants = staying.map(|other| tenant_of(&other.scope));
+        quotas::within_share_of(
+            (Quota::Throttles, THROTTLES.max),
+            tenant_of(&row.scope),
+            tenants,
+        )?;
+    }
     for scope in &leaving {
         context.remove_throttle(scope);
     }
     context.put_throttle(row);
     Ok(())
+}
+
+const fn tenant_of(scope: &PauseScope) -> Option<&TenantId> {
+    match scope {
+        PauseScope::Tenant(tenant) | PauseScope::Key { tenant, .. } => Some(tenant),
+        _ => None,
+    }
 }
 
 /// Until when rate or ramp hold back a grant that goes behind `under_way` others.

@@ -79,6 +79,7 @@ impl Pending {
             ..Envelope::leader(Command::Admin(AdminCommand::NoteAccess(NoteAccess {
                 used,
                 denied,
+                drained: Vec::new(),
             })))
         };
         let mut commands = Vec::new();

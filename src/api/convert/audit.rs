@@ -27,6 +27,7 @@ pub const OBJECTS: &[&str] = &[
     "settings",
     "token",
     "access",
+    "worker",
 ];
 
 /// What a record is about.

@@ -319,6 +319,7 @@ mod tests {
             revision: punctual_base::ids::Revision::new(7, 0),
             rate_tat_ns: 0,
             dead_letters: None,
+            created_by: None,
         };
         let again = queue_spec(&mut issues, queue_out(&row, wire::Backlog::default()), &id);
         assert_eq!(again, spec);

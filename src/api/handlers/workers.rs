@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Right;
+use crate::actions::Purpose;
 use crate::call::Call;
 use crate::convert::lease::EVERY_QUEUE;
 use crate::cursor::ListQuery;
@@ -14,6 +15,8 @@ use crate::routes::{Route, handler};
 use punctual_base::ids::WorkerId;
 use punctual_leader::WorkerSeen;
 use punctual_leader::workers::LeaseScope;
+use punctual_model::command::Command;
+use punctual_model::command::admin::{AdminCommand, NoteAccess};
 use punctual_wire as wire;
 
 #[must_use]
@@ -126,6 +129,16 @@ async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         });
     }
     let seen = found.first().ok_or_else(|| not_found(&worker))?;
+    if call.rehearsal.is_none() && call.rights.token.is_some() && !seen.draining {
+        let note = AdminCommand::NoteAccess(NoteAccess {
+            used: Vec::new(),
+            denied: Vec::new(),
+            drained: vec![worker],
+        });
+        // The drain has happened even if its record cannot be written, as during a rolling upgrade.
+        let purpose = Purpose::unkeyed(None);
+        let _best_effort = api.carry(&call, &purpose, Command::Admin(note)).await;
+    }
     let drained = wire::Worker {
         draining: true,
         ..shown(seen)

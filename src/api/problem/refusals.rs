@@ -2,6 +2,7 @@
 
 use super::{Code, Error, LimitMet};
 use punctual_base::ids::{ExecutionId, OperationId, Revision};
+use punctual_base::limits;
 use punctual_base::time::Millis;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::ExecutionState;
@@ -189,6 +190,33 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         | Quota::Brakes => (Code::QuotaReached, "cluster"),
     };
     let name = quota.as_str();
+    let of_cluster = match quota {
+        Quota::Queues => limits::QUEUES_MAX.max,
+        Quota::Keys => limits::KEYS.max,
+        Quota::Throttles => limits::THROTTLES.max,
+        Quota::Brakes => limits::BRAKES.max,
+        Quota::Tokens => limits::TOKENS_MAX.max,
+        _ => limit,
+    };
+    let (scope, detail) = match quota {
+        Quota::Tokens if limit == limits::TOKENS_MINTED.max => (
+            scope,
+            format!(
+                "the token has minted {current} tokens, and the limit is {limit}; revoke some or let them expire"
+            ),
+        ),
+        _ if limit < of_cluster => (
+            "tenant",
+            format!(
+                "the tenant's share of the cluster's {name} is {limit}, and {current} are in use (tenant_share in /v1/limits); \
+                 delete some first"
+            ),
+        ),
+        _ => (
+            scope,
+            format!("{name} of the {scope} is {limit}; {current} are in use"),
+        ),
+    };
     Error {
         limit: Some(LimitMet {
             name: name.to_owned(),
@@ -196,9 +224,6 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
             current,
             scope,
         }),
-        ..Error::new(
-            code,
-            format!("{name} of the {scope} is {limit}; {current} are in use"),
-        )
+        ..Error::new(code, detail)
     }
 }

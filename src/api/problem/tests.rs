@@ -110,3 +110,16 @@ fn codes_are_distinct_and_every_5xx_but_internal_says_when_to_retry() {
         }
     }
 }
+
+#[test]
+fn a_share_is_reported_as_a_limit_of_the_tenant() {
+    for (limit, scope) in [(9_000, "tenant"), (10_000, "cluster")] {
+        let (quota, current) = (Quota::Queues, limit);
+        let error = Error::from(Refusal::QuotaExceeded {
+            quota,
+            limit,
+            current,
+        });
+        assert_eq!(error.to_wire("r").scope.as_deref(), Some(scope));
+    }
+}

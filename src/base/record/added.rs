@@ -356,6 +356,7 @@ pub const ADDED: &[Added] = &[
     row("DeleteSchedule", "", 3, 3),
     row("UniqueKey", "", 2, 3),
     row("Queue", "", 6, 3),
+    row("NoteAccess", "", 2, 3),
     row("DeadLetterState", "", 0, 3),
     row("DeadLetterRef", "", 0, 3),
     row("PutDeadLetterLimit", "", 0, 3),

@@ -40,6 +40,7 @@ impl Bench {
             revision: punctual_base::ids::Revision::default(),
             rate_tat_ns: 0,
             dead_letters: None,
+            created_by: None,
         };
         resident.insert_queue(Q, queue);
         for (no, weight) in (2_u32..).zip(weights) {

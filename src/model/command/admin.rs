@@ -10,7 +10,9 @@ use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
 use crate::tenant::TenantSpec;
 use crate::throttle::ThrottleSpec;
-use punctual_base::ids::{ExecutionId, Kind, QueueId, QueueNo, TenantId, TenantNo, TokenId};
+use punctual_base::ids::{
+    ExecutionId, Kind, QueueId, QueueNo, TenantId, TenantNo, TokenId, WorkerId,
+};
 use punctual_base::time::{Millis, Timestamp};
 
 /// See each variant.
@@ -289,4 +291,6 @@ pub struct NoteAccess {
     pub used: Vec<TokenId>,
     /// Calls that were denied to the one who sends the command, for the audit log.
     pub denied: Vec<String>,
+    /// Workers that the sender of the command drained, for the audit log.
+    pub drained: Vec<WorkerId>,
 }

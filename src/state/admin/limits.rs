@@ -5,14 +5,13 @@ use crate::apply::{Apply, Verdict};
 use crate::context::Context;
 use crate::parking;
 use crate::prefetch::Rows;
+use crate::quotas::room_for_key;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
 use punctual_model::command::admin::{PromoteParked, PutKey};
-use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
+use punctual_model::command::outcome::{Outcome, Written};
 
-/// Most concurrency keys with limits or parked work, over all tenants: they are held in memory.
-pub(crate) const KEYS_MAX: u64 = punctual_base::limits::KEYS.max;
 /// Most executions promoted by one command. The leader repeats it while some are parked and slots are free.
 const PROMOTED_MAX: u32 = 100;
 
@@ -41,13 +40,9 @@ impl Apply for PutKey {
         } else {
             Written::Updated
         };
-        let current = context.state.keys.len() as u64;
-        if present.is_none() && did != Written::Unchanged && current >= KEYS_MAX {
-            return Ok(Err(Refusal::QuotaExceeded {
-                quota: Quota::Keys,
-                limit: KEYS_MAX,
-                current,
-            }));
+        let is_set = self.max_leased.is_some() || self.rate.is_some();
+        if is_set && let Err(refusal) = room_for_key(context.state, tenant, &self.key) {
+            return Ok(Err(refusal));
         }
         if did != Written::Unchanged {
             let row = context.key_mut(tenant, &self.key);

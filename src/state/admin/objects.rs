@@ -100,7 +100,7 @@ impl Apply for PutQueue {
             Written::Created
         };
         let revision = context.revision();
-        let no = context.ensure_queue(&self.queue);
+        let no = context.ensure_queue(&self.queue, None);
         if let Some(row) = context.queue_mut(no) {
             if row.spec.rate != self.spec.rate {
                 row.rate_tat_ns = 0;

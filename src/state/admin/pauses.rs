@@ -1,11 +1,10 @@
 //! Pauses of the cluster, a tenant, a queue, a kind or a key. Those of a schedule are in `state::schedules`.
 
-use super::limits::KEYS_MAX;
 use super::{review, written};
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
 use crate::prefetch::Rows;
-use crate::quotas::within;
+use crate::quotas::{room_for_key, within};
 use crate::resident::Resident;
 use crate::throttles;
 use punctual_base::ids::{QueueNo, Revision, TenantNo};
@@ -154,9 +153,7 @@ pub(crate) fn owner_of(context: &Context<'_>, scope: &PauseScope) -> Result<Tena
 fn room_for(state: &Resident, found: &Found, scope: &PauseScope) -> Result<(), Refusal> {
     let kinds = &state.cluster.paused_kinds;
     match (found, scope) {
-        (Found::Key(name), _) if !state.keys.contains_key(name) => {
-            within(Quota::Keys, KEYS_MAX, state.keys.len() as u64)
-        }
+        (Found::Key((tenant, key)), _) => room_for_key(state, *tenant, key),
         (_, PauseScope::Kind(kind)) if !kinds.contains_key(kind) => {
             within(Quota::PausedKinds, PAUSED_KINDS_MAX, kinds.len() as u64)
         }

@@ -7,7 +7,7 @@ use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::checks;
 use crate::context::Context;
 use crate::prefetch::Rows;
-use crate::quotas::within;
+use crate::quotas::{has_shares, within, within_share_of};
 use crate::resident::Resident;
 use punctual_base::ids::{Revision, TenantNo, TokenId};
 use punctual_base::time::Timestamp;
@@ -82,6 +82,16 @@ fn fits(command: &PutToken, state: &Resident, is_new: bool, now: Timestamp) -> R
         }
         let children = live().filter(|row| row.spec.parent.as_ref() == Some(id));
         within(Quota::Tokens, CHILDREN_MAX as u64, children.count() as u64)?;
+        if has_shares(state) && state.tokens.len() >= TOKENS_MAX / 2 {
+            let tenants_of = |row: &Token| {
+                let root = state
+                    .tokens
+                    .get(row.spec.parent.as_ref().unwrap_or(&row.id))?;
+                root.spec.tenants.as_ref()
+            };
+            let limit = (Quota::Tokens, TOKENS_MAX as u64);
+            within_share_of(limit, parent.and_then(tenants_of), live().map(tenants_of))?;
+        }
     }
     within(Quota::Tokens, TOKENS_MAX as u64, live().count() as u64)
 }
@@ -121,10 +131,10 @@ impl Apply for RevokeToken {
     }
 }
 
-/// Notes when tokens were used, and what was denied. What is beyond the bound is passed over.
+/// Records used tokens, denied requests and drained workers. Items past the limit are ignored.
 impl Apply for NoteAccess {
     fn weight(&self) -> usize {
-        1 + self.used.len() + self.denied.len()
+        1 + self.used.len() + self.denied.len() + self.drained.len()
     }
 
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
@@ -145,6 +155,9 @@ impl Apply for NoteAccess {
         }
         for call in self.denied.iter().take(NOTES_MAX) {
             context.audit(NO_TENANT, "access.denied", call.clone())?;
+        }
+        for worker in self.drained.iter().take(NOTES_MAX) {
+            context.audit(NO_TENANT, "worker.drain", worker.to_string())?;
         }
         Ok(Ok(Outcome::Done))
     }

@@ -64,7 +64,7 @@ impl Context<'_> {
     }
 
     /// The number of a queue, which is created if it does not exist. Call [`Context::queue_admits`] first.
-    pub fn ensure_queue(&mut self, id: &QueueId) -> QueueNo {
+    pub fn ensure_queue(&mut self, id: &QueueId, by: Option<TenantNo>) -> QueueNo {
         if let Some(no) = self.queue(id) {
             return no;
         }
@@ -78,6 +78,7 @@ impl Context<'_> {
             revision: self.revision(),
             rate_tat_ns: 0,
             dead_letters: None,
+            created_by: by.filter(|_| self.state.cluster.level() >= 3),
         };
         self.state.insert_queue(no, row);
         self.dirty.queues.insert(no);
@@ -124,6 +125,12 @@ impl Context<'_> {
             return;
         };
         self.state.queue_numbers.remove(&row.id);
+        if let Some(tenant) = row.created_by
+            && let Some(count) = self.state.queues_created.get_mut(&tenant)
+        {
+            *count = count.saturating_sub(1);
+            self.state.queues_created.retain(|_, count| *count > 0);
+        }
         self.remove_brake(&BrakeScope::Queue(row.id.clone()));
         self.remove_throttle(&PauseScope::Queue(row.id.clone()));
         self.state.with_defaults.remove(&no);

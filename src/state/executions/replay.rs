@@ -139,7 +139,7 @@ fn run_again(
     }
     let new = NewExecution {
         tenant: dead.tenant,
-        queue: context.ensure_queue(&queue),
+        queue: context.ensure_queue(&queue, Some(dead.tenant)),
         id: None,
         occurrence: dead.occurrence.clone(),
         cause: Cause::Replay,

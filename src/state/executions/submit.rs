@@ -86,7 +86,7 @@ impl Apply for SubmitExecution {
         };
         let new = NewExecution {
             tenant,
-            queue: context.ensure_queue(&self.queue),
+            queue: context.ensure_queue(&self.queue, Some(tenant)),
             id: self.id.clone(),
             occurrence: None,
             cause: match self.replay_of {

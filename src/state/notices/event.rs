@@ -111,7 +111,7 @@ pub(crate) fn payload(
     notify: &Notify,
     (event, tenant, subject): (NoticeEvent, &str, Subject<'_>),
     (news, left_out): (&News<'_>, u64),
-    now: Timestamp,
+    (now, level): (Timestamp, u16),
 ) -> Vec<u8> {
     let mut told = Event {
         event: event.as_str(),
@@ -141,6 +141,14 @@ pub(crate) fn payload(
         n => format!(" ({n} more since the last notice)"),
     };
     told.text = format!("{owner}{name} {text}{more}");
+    if level >= 3 {
+        // Slack reads `text` as markup, in which these characters make mentions and links. The other fields stay as they are.
+        told.text = told
+            .text
+            .replace('&', "&amp;")
+            .replace('<', "&lt;")
+            .replace('>', "&gt;");
+    }
     // Texts and numbers always encode.
     let event = serde_json::to_vec(&told).unwrap_or_default();
     [notify.before.as_slice(), &event, &notify.after].concat()

@@ -105,6 +105,31 @@ fn a_dead_letter_is_told_in_words_that_read_well() {
 }
 
 #[test]
+fn an_error_cannot_become_chat_markup() {
+    let message = "<!channel> R&D <https://example.com|login>";
+    // Replaying the log of an older cluster must give the same bytes as before.
+    for (level, text) in [
+        (2, message),
+        (
+            3,
+            "&lt;!channel&gt; R&amp;D &lt;https://example.com|login&gt;",
+        ),
+    ] {
+        let mut world = World::new();
+        world.raise_level(level);
+        watched(&mut world, notify(&[NoticeEvent::Failed], None));
+        let mut action = broken();
+        if let ReportAction::Fail { error, .. } = &mut action {
+            *error = json!({"message": message}).to_string().into_bytes();
+        }
+        run(&mut world, 1, action);
+        let event = &told(&world)[0];
+        assert!(event["text"].as_str().unwrap().ends_with(text), "{event}");
+        assert_eq!(event["error"], message);
+    }
+}
+
+#[test]
 fn a_storm_is_one_notice_and_the_next_one_counts_the_rest() {
     let mut world = World::new();
     watched(&mut world, notify(&[NoticeEvent::Failed], None));

@@ -148,7 +148,7 @@ impl Model {
         {
             return wrote(Written::Unchanged, row.revision);
         }
-        let no = self.queue_for(&command.queue);
+        let no = self.queue_for(&command.queue, None);
         let revision = self.revision();
         let queue = self.queues.get_mut(&no).expect("there");
         if queue.spec.rate != command.spec.rate {

@@ -257,7 +257,7 @@ impl Model {
             }
             None => Written::Created,
         };
-        let queue = self.queue_for(&command.queue);
+        let queue = self.queue_for(&command.queue, Some(tenant));
         let replay = command.replay_of.is_some();
         let id = self.create(New {
             tenant,

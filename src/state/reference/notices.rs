@@ -85,9 +85,12 @@ impl Model {
             notify,
             (event, name.as_str(), subject),
             (news, left_out),
-            self.cluster.corrections.shown(self.now),
+            (
+                self.cluster.corrections.shown(self.now),
+                self.cluster.level(),
+            ),
         );
-        let queue = self.queue_for(&notify.queue);
+        let queue = self.queue_for(&notify.queue, Some(tenant));
         let new = New {
             tenant,
             queue,

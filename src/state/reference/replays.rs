@@ -54,7 +54,7 @@ impl Model {
         let new = New {
             tenant,
             awaited,
-            queue: self.queue_for(&queue),
+            queue: self.queue_for(&queue, Some(tenant)),
             occurrence: dead.occurrence.clone(),
             cause: Cause::Replay,
             template,

@@ -92,7 +92,7 @@ impl Model {
                 current,
             });
         }
-        let queue = QueueNo(self.queue_for(&command.queue));
+        let queue = QueueNo(self.queue_for(&command.queue, Some(tenant)));
         let (mut planned, did) = match present {
             None => (self.created(command, tenant, queue), Written::Created),
             Some(former) => (self.replaced(command, former, queue), Written::Updated),

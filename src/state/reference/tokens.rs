@@ -78,6 +78,9 @@ impl Model {
         for call in &command.denied {
             self.audit(0, "access.denied", call.clone());
         }
+        for worker in &command.drained {
+            self.audit(0, "worker.drain", worker.to_string());
+        }
         Outcome::Done
     }
 }

@@ -169,7 +169,7 @@ fn room_for(
 }
 
 fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) -> Verdict {
-    let queue = context.ensure_queue(&command.queue);
+    let queue = context.ensure_queue(&command.queue, Some(tenant));
     let schedule = Schedule {
         tenant,
         id: command.id.clone(),
@@ -205,7 +205,7 @@ fn replace(
     mut status: ScheduleStatus,
     kept: &[Step],
 ) -> Verdict {
-    let queue = context.ensure_queue(&command.queue);
+    let queue = context.ensure_queue(&command.queue, Some(tenant));
     let schedule = Schedule {
         tenant: former.tenant,
         id: former.id.clone(),

@@ -76,6 +76,14 @@ async fn only_an_operator_can_drain_the_worker_of_a_node() {
         drained.must(status);
         assert_eq!(claim_as_node(&node).await["drain"], status == 200);
     }
+    let audit = ask(&node, &root, "GET", "/v1/audit?object=worker", "")
+        .await
+        .must(200);
+    let records = audit.body["items"].as_array().unwrap();
+    assert_eq!(
+        (each(records, "actor"), each(records, "id")),
+        (vec!["operator"], vec!["node-1"])
+    );
 }
 
 #[tokio::test]

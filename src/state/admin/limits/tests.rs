@@ -3,8 +3,9 @@
 use super::*;
 use crate::apply::apply_batch;
 use crate::testkit::*;
+use punctual_base::limits::KEYS;
 use punctual_base::time::Millis;
-use punctual_model::command::outcome::GrantResult;
+use punctual_model::command::outcome::{GrantResult, Refusal};
 use punctual_model::command::{Batch, Expect};
 use punctual_model::policy::RateLimit;
 use punctual_model::queue::KeyState;
@@ -50,7 +51,7 @@ fn a_changed_rate_of_a_key_or_a_tenant_owes_nothing_to_the_former_one() {
 fn keys_with_limits_are_bounded() {
     let mut world = World::new();
     // In memory only: a recount of so many rows after each entry would take seconds.
-    let others = (1..KEYS_MAX).map(|n| ((TENANT, n.to_string()), KeyState::default()));
+    let others = (1..KEYS.max).map(|n| ((TENANT, n.to_string()), KeyState::default()));
     world.state.keys.extend(others);
     let put = |key: &str| by_anyone(a_key(key.into(), None).into(), None);
     let batch = Batch {

@@ -115,6 +115,7 @@ fn uses_and_denials_are_noted() {
     let mut world = World::new();
     put(&mut world, "a", spec(1));
     world.admin(AdminCommand::NoteAccess(NoteAccess {
+        drained: Vec::new(),
         used: vec![id("a"), id("nobody")],
         denied: vec!["listQueues".to_owned()],
     }));

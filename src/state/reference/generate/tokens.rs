@@ -1,7 +1,7 @@
 //! Tokens: created, given another secret, minted by others, revoked, used.
 
 use super::{Dice, Model, expect};
-use punctual_base::ids::TokenId;
+use punctual_base::ids::{TokenId, WorkerId};
 use punctual_base::time::Millis;
 use punctual_model::access::{Role, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, NoteAccess, PutToken, RevokeToken};
@@ -20,6 +20,11 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
                 .maybe(|_| "listQueues".to_owned())
                 .into_iter()
                 .collect(),
+            drained: Vec::from_iter(
+                WorkerId::new("w")
+                    .ok()
+                    .filter(|_| model.cluster.level() > 2),
+            ),
         }),
         _ => {
             let row = model.tokens.get(token.as_str()).map(|row| row.revision);

@@ -1,0 +1,194 @@
+//! One tenant cannot use up a limit of the cluster.
+
+use crate::apply::apply_batch;
+use crate::testkit::*;
+use punctual_base::ids::{TenantNo, TokenId};
+use punctual_base::time::Millis;
+use punctual_model::access::{Role, Token, TokenSpec};
+use punctual_model::brake::{BrakeScope, BrakeSpec};
+use punctual_model::command::admin::{PauseScope, PutBrake, PutKey, PutThrottle, PutToken};
+use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::command::{Batch, Command, Expect};
+use punctual_model::queue::KeyState;
+use punctual_model::tenant::TenantSpec;
+use punctual_model::throttle::ThrottleSpec;
+use punctual_store::log::Position;
+
+fn world(level: u16, tenants: &[&str]) -> World {
+    let mut world = World::new();
+    world.raise_level(level);
+    for name in tenants {
+        world.put_tenant(name, TenantSpec::default(), Expect::Any);
+    }
+    world
+}
+
+/// How many of `tries` commands each tenant gets accepted, one tenant after the other. It skips the invariant checks of
+/// [`World::apply`], which take seconds for so many rows.
+fn accepted(
+    mut world: World,
+    tries: &[(&str, usize)],
+    command: fn(&str, usize) -> Command,
+) -> Vec<usize> {
+    let each = tries
+        .iter()
+        .flat_map(|(tenant, n)| (0..*n).map(move |n| command(tenant, n)));
+    let commands: Vec<_> = each.map(|command| by_anyone(command, None)).collect();
+    let mut outcomes = Vec::new();
+    for (index, commands) in (world.next_token()..).zip(commands.chunks(200)) {
+        let batch = Batch {
+            proposed_at: world.now,
+            term: 1,
+            commands: commands.to_vec(),
+        };
+        let position = Position {
+            term: 1,
+            leader: 1,
+            index,
+        };
+        outcomes.extend(
+            apply_batch(&mut world.state, &world.store, position, &batch)
+                .unwrap()
+                .outcomes,
+        );
+    }
+    let mut outcomes = outcomes.iter();
+    let is_accepted = |outcome: &&Outcome| match outcome {
+        Outcome::Refused(Refusal::QuotaExceeded { .. }) => false,
+        Outcome::Refused(other) => panic!("{other:?}"),
+        _ => true,
+    };
+    tries
+        .iter()
+        .map(|(_, n)| outcomes.by_ref().take(*n).filter(is_accepted).count())
+        .collect()
+}
+
+fn new_queue(tenant: &str, n: usize) -> Command {
+    let mut work = submission(START);
+    (work.tenant, work.queue) = (tenant_id(tenant), queue_id(&format!("{tenant}-{n}")));
+    submit_command(work)
+}
+
+#[test]
+fn a_tenant_leaves_queues_for_others() {
+    let tries = [("a", 10_000), ("b", 1)];
+    assert_eq!(
+        accepted(world(3, &["a", "b"]), &tries, new_queue),
+        [8_999, 1]
+    );
+    assert_eq!(
+        accepted(world(2, &["a", "b"]), &tries, new_queue),
+        [9_999, 0]
+    );
+    assert_eq!(
+        accepted(world(3, &[]), &[("default", 10_000)], new_queue),
+        [9_999]
+    );
+}
+
+#[test]
+fn deleting_a_queue_frees_the_share_of_its_creator() {
+    let mut world = world(3, &[]);
+    let mut work = submission(world.now);
+    work.queue = queue_id("q");
+    let id = world.submit(work);
+    assert_eq!(world.state.queues_created[&TENANT], 1);
+    world.cancel(&id, Default::default());
+    world.delete_queue("q");
+    assert!(world.state.queues_created.is_empty());
+}
+
+#[test]
+fn a_tenant_leaves_throttles_and_brakes_for_others() {
+    let throttle: fn(&str, usize) -> Command = |tenant, n| {
+        let scope = PauseScope::Key {
+            tenant: tenant_id(tenant),
+            key: n.to_string(),
+        };
+        let spec = Some(ThrottleSpec {
+            max_leased: Some(1),
+            rate: None,
+            until: None,
+        });
+        PutThrottle { scope, spec }.into()
+    };
+    let brake: fn(&str, usize) -> Command = |tenant, n| {
+        let scope = BrakeScope::Key {
+            tenant: tenant_id(tenant),
+            key: n.to_string(),
+        };
+        let spec = Some(BrakeSpec {
+            max_failed: 50,
+            window: 10,
+            probe_every: Millis::secs(1),
+            ramp: Millis::ZERO,
+            is_manual: false,
+            notify: None,
+        });
+        PutBrake { scope, spec }.into()
+    };
+    for command in [throttle, brake] {
+        assert_eq!(
+            accepted(world(3, &["a", "b"]), &[("a", 1_000), ("b", 1)], command),
+            [900, 1]
+        );
+    }
+}
+
+#[test]
+fn parked_work_of_one_tenant_leaves_key_limits_for_others() {
+    let mut world = world(3, &["a"]);
+    let parked = KeyState {
+        parked: 1,
+        ..KeyState::default()
+    };
+    let rows = (0..100_000).map(|n| ((TenantNo::DEFAULT, format!("parked-{n}")), parked.clone()));
+    world.state.keys.extend(rows);
+    let limit = |tenant: &str, n: usize| -> Command {
+        PutKey {
+            tenant: tenant_id(tenant),
+            key: n.to_string(),
+            max_leased: Some(1),
+            rate: None,
+        }
+        .into()
+    };
+    assert_eq!(accepted(world, &[("default", 1), ("a", 1)], limit), [0, 1]);
+}
+
+#[test]
+fn a_tenant_leaves_tokens_for_others() {
+    fn spec(tenant: &str, parent: Option<TokenId>) -> TokenSpec {
+        TokenSpec {
+            secrets: Vec::new(),
+            roles: vec![Role::Viewer],
+            tenants: Some(vec![tenant.to_owned()]),
+            queues: None,
+            sees_payloads: false,
+            parent,
+            expires_at: None,
+        }
+    }
+    let mut world = world(3, &["a", "b"]);
+    for (tenant, n) in (0..8_998).map(|n| ("a", n)).chain([("b", 0)]) {
+        world.state.insert_token(Token {
+            id: TokenId::new(&format!("{tenant}{n}")).unwrap(),
+            spec: spec(tenant, None),
+            created_at: START,
+            last_used_at: None,
+            revision: Default::default(),
+        });
+    }
+    let mint = |tenant: &str, n: usize| -> Command {
+        let token = TokenId::new(&format!("{tenant}0.{n}")).unwrap();
+        let spec = spec(tenant, TokenId::new(&format!("{tenant}0")).ok());
+        PutToken {
+            token,
+            spec,
+            expect: Expect::Absent,
+        }
+        .into()
+    };
+    assert_eq!(accepted(world, &[("a", 3), ("b", 3)], mint), [1, 3]);
+}
