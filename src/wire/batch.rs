@@ -40,7 +40,7 @@ pub struct KeyedResult {
     /// The execution's `ETag`. Present together with `execution`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etag: Option<String>,
-    /// Present and `true` if this is the stored result of an earlier request with the same idempotency key.
+    /// Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replayed: Option<bool>,
 }

@@ -25,6 +25,14 @@ const INLINE_READS_MAX: usize = 100;
 
 type ItemResult = Result<Option<Done>, Error>;
 
+/// The optional parts of each item's result.
+#[derive(Clone, Copy)]
+struct Shown {
+    executions: bool,
+    /// Only for items with their own keys: a batch that is repeated under one key gets an identical response.
+    replays: bool,
+}
+
 pub(super) fn route() -> Route {
     Route::new(
         "POST",
@@ -78,7 +86,11 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let done = results.iter().flatten().flatten();
     let index = done.map(|done| done.index).max();
     let is_full = call.request.prefers("return=representation");
-    let respond = move |api: &Api| response(api, &call, &tenant, results, is_full);
+    let shown = Shown {
+        executions: is_full,
+        replays: body.idempotency_keys.is_some(),
+    };
+    let respond = move |api: &Api| response(api, &call, &tenant, results, shown);
     let reply = match is_full && count > INLINE_READS_MAX {
         true => api.long_read(respond).await?,
         false => respond(&api)?,
@@ -95,7 +107,7 @@ fn response(
     call: &Call,
     tenant: &TenantId,
     results: Vec<ItemResult>,
-    is_full: bool,
+    shown: Shown,
 ) -> Result<Reply, Error> {
     let accepted = |result: ItemResult| -> Result<wire::KeyedResult, Error> {
         let done = result?.ok_or(Refusal::Superseded)?;
@@ -107,8 +119,8 @@ fn response(
             Written::Existing => 200,
             _ => 201,
         };
-        item.replayed = done.is_replayed.then_some(true);
-        if is_full {
+        item.replayed = (shown.replays && done.is_replayed).then_some(true);
+        if shown.executions {
             let (execution, revision) = shown_after(api, call, (tenant, &id), &done)?;
             item.execution = Some(execution);
             item.etag = Some(format!("\"{revision}\""));
@@ -121,7 +133,7 @@ fn response(
         .map(|result| accepted(result).unwrap_or_else(|error| rejected(&error)))
         .collect();
     let reply = Reply::json(200, &body)?;
-    Ok(match is_full {
+    Ok(match shown.executions {
         true => reply.with("preference-applied", "return=representation"),
         false => reply,
     })
