@@ -33,64 +33,64 @@ punctual_leader::metrics! {
     /// Metrics that every node has of itself.
     NodeMetric {
         LastSuccess: Gauge "schedule_last_success_timestamp_seconds" Seconds ["tenant" "schedule"]
-            "When an execution of the schedule succeeded last, since 1970; 0: never. Of the first 500 schedules by tenant and name; any schedule can give the notice `not_succeeded_within`.";
+            "Unix time of the schedule's last success, or 0 if it has none. Covers the first 500 schedules by tenant and name; for others, use the notification `not_succeeded_within`.";
         OldestReady: Gauge "oldest_ready_age_seconds" Seconds ["queue"]
             "How long the oldest ready execution has been waiting for a worker, by queue."
-            => "Page when it passes what your jobs can bear: there are too few workers, or the queue is paused or at its limit. `punctual queue stats QUEUE` tells.";
+            => "Page if it is longer than your jobs can wait. `punctual queue explain QUEUE` shows whether the cause is a pause, a limit or too few workers.";
         HasLeader: Gauge "raft_has_leader" Count []
-            "1 when this node knows a leader."
-            => "Page on 0 for 10 s: nothing fires and no write is taken. A majority of the nodes must run and reach each other.";
+            "1 if this node knows a leader."
+            => "Page on 0 for 10 s: no schedule fires and no write is accepted. A majority of the nodes must be running and connected.";
         IsLeader: Gauge "raft_is_leader" Count []
-            "1 when this node leads.";
+            "1 if this node is the leader.";
         Running: Gauge "raft_running" Count []
-            "1 while Raft runs in this process."
-            => "Page on 0: the node takes no part any more. Its log says why.";
+            "1 while Raft is running in this process."
+            => "Page on 0: the node has dropped out of the cluster. Its log says why.";
         FreeBytes: Gauge "data_dir_free_bytes" Bytes []
             "Free space on the disk of the data directory."
-            => "Page below 10 %, or 5 GiB: below `disk_reserve` the leader takes no new work, and a node whose disk is full waits for space.";
+            => "Page below 10% or 5 GiB. Below `disk_reserve` the leader rejects new work, and a node with a full disk waits for space.";
         MemberLag: Gauge "raft_member_lag_entries" Count ["node"]
-            "Log entries of the leader that a member does not have yet; the leader tells."
-            => "Page when it grows for minutes: one more failure may stop the cluster. The member is down, cut off or too slow.";
+            "Log entries that a member is behind the leader. Only the leader reports it."
+            => "Page if it grows for minutes: the member is down, disconnected or too slow, and one more failure may stop the cluster.";
         ClockAhead: Gauge "peer_clock_ahead_seconds" Seconds ["node"]
-            "How far a member's wall clock is ahead of this node's, when measured last; negative: behind."
-            => "Page above 0.5 s either way (`max_clock_skew`): look at time synchronisation on the node that differs from the others.";
+            "How far a member's wall clock is ahead of this node's. Negative if it is behind."
+            => "Page beyond 0.5 s in either direction (`max_clock_skew`). Check time synchronisation on the node that differs.";
         StateDiffers: Gauge "peer_state_differs" Count ["node"]
-            "1 if a digest of a member's state is not this node's; absent while they have none of the same log index."
-            => "Page at 1: replace the node that stops. If none does, there is no majority for either state.";
+            "1 if a member's state hash differs from this node's. Absent until both have hashed the same log index."
+            => "Page on 1, and replace the node that stops. If none stops, neither state has a majority.";
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
-            "Until the first certificate that clients or other nodes are shown runs out; negative: it has. Absent without `[tls]` and `[peer_tls]`."
-            => "Page below 1,209,600 (two weeks): put a new certificate in its place; the node takes it without a restart.";
+            "Time until the first of this node's certificates expires. Negative after expiry, and absent without TLS."
+            => "Page below 1,209,600 (two weeks). Replace the certificate file; no restart is needed.";
         LogBytes: Gauge "raft_log_bytes" Bytes []
-            "Size of the log that this node holds."
-            => "It levels off a little above `snapshot.log_bytes` and `snapshot.log_tail_bytes` together. If it keeps growing, no snapshots are made: look at the next one, and at the node's log.";
+            "Size of this node's log."
+            => "It should level off near `snapshot.log_bytes` plus `snapshot.log_tail_bytes`. If it keeps growing, snapshots are failing; check the node's log.";
         SnapshotAge: Gauge "raft_snapshot_age_seconds" Seconds []
-            "Since this process made or received its last snapshot; absent before the first."
-            => "An idle cluster makes none. Look at it when `punctual_raft_log_bytes` grows.";
+            "Time since this process took or received its last snapshot. Absent before the first."
+            => "Check it when `punctual_raft_log_bytes` grows. An idle cluster takes no snapshots.";
         QuorumAckAge: Gauge "raft_quorum_ack_age_seconds" Seconds []
-            "Since a majority last confirmed this leader; 0 on other nodes.";
+            "Time since a majority last confirmed this leader. 0 on other nodes.";
         Refusals: Counter "http_refusals_total" Count ["code"]
-            "Requests that were refused, by problem code, on the node that refused them."
-            => "Page on `internal`. `overloaded`, `too_many_requests` and `quota_exceeded` mean that clients are held back.";
+            "Requests that this node rejected, by error code."
+            => "Page on `internal`. The codes `overloaded`, `too_many_requests` and `quota_exceeded` mean that clients are being slowed down.";
         Denied: Counter "access_denied_total" Count []
-            "Calls that this node denied: without a token, with one that does not hold, or that does not allow them."
-            => "Look at it when it grows: `punctual audit list --object access` says who and what.";
+            "Requests that this node denied because the token was missing, invalid or not permitted."
+            => "If it grows, `punctual audit list --object access` shows who was denied.";
         Requests: Counter "http_requests_total" Count ["route" "status"]
-            "Answers by route and class of status, on the node that was asked.";
+            "Responses of this node, by route and status class.";
         Duration: Histogram "http_request_duration_seconds" Seconds ["route"]
-            "Time to answer by route, waiting for work or results included. A route appears with its first answer.";
+            "Response time by route, including long polling. A route appears after its first request.";
         Executions: Gauge "executions" Count ["queue" "state"]
-            "Open executions by queue and state; `parked` ones are ready and wait for their concurrency key.";
+            "Open executions, by queue and state. `parked` executions are waiting for their concurrency key.";
         Brakes: Gauge "brakes" Count ["scope" "state"]
-            "Brakes of queues, kinds and keys that are `released`, `engaged` or `opening`."
-            => "Page when one is engaged for longer than your jobs can wait: what they need is down. `punctual brake list` says which.";
+            "Circuit breakers, by scope and state (`released`, `engaged` or `opening`)."
+            => "Page if one is engaged for longer than your jobs can wait: a service that they need is down. `punctual brake list` shows which.";
         Schedules: Gauge "schedules" Count []
-            "Schedules, completed ones too.";
+            "Schedules, including completed ones.";
         Tenants: Gauge "tenants" Count []
             "Tenants.";
         Leases: Gauge "leases" Count []
-            "Live leases.";
+            "Active leases.";
         LogTimeAge: Gauge "log_time_age_seconds" Seconds []
-            "Wall clock minus the time of the replicated state on this node. It grows in a cluster where nothing happens.";
+            "This node's wall clock minus the time of its last applied entry. It grows in an idle cluster.";
         Term: Gauge "raft_term" Count []
             "Current term.";
         LastLog: Gauge "raft_last_log_index" Count []
@@ -100,9 +100,9 @@ punctual_leader::metrics! {
         Applied: Gauge "raft_applied_index" Count []
             "Last index that this node has applied.";
         Snapshot: Gauge "raft_snapshot_index" Count []
-            "Last index in the snapshot that this node keeps for others.";
+            "Last log index in this node's snapshot.";
         Build: Gauge "build_info" Count ["version"]
-            "Always 1; the label has the version of the program.";
+            "Always 1. The label holds the version.";
     }
 }
 

@@ -30,87 +30,87 @@ crate::metrics! {
     /// present leader.
     LeaderMetric {
         OldestDue: Gauge "oldest_due_age_seconds" Seconds []
-            "How long the oldest occurrence that is due has been waiting to be fired or skipped."
-            => "Page above 10 s for a minute: schedules fire late. See `punctual_leader_due_backlog` for how much waits and `punctual_leader_entries_in_flight` for whether the log moves; a full or slow disk is the usual cause.";
+            "How long the oldest due occurrence has been waiting to be fired or skipped."
+            => "Page if above 10 s for a minute: schedules are firing late. The usual cause is a full or slow disk. `punctual_leader_due_backlog` shows how much is waiting.";
         Finished: Counter "executions_finished_total" Count ["queue" "state" "reason"]
-            "Executions that ended, by final state and reason."
-            => "Page on any with state `dead_lettered`: a job has failed for good. `GET /v1/tenants/{tenant}/executions?state=dead_lettered` lists them, and each says in `attempts` what went wrong.";
+            "Finished executions, by final state and reason."
+            => "Page on the state `dead_lettered`: a job failed permanently. `punctual execution dead-letters` shows the errors.";
         TenantFinished: Counter "tenant_executions_finished_total" Count ["queue" "tenant" "state"]
-            "Executions that ended, by whose they were. Beyond 200 pairs of queue and tenant they are counted together.";
+            "Finished executions, by tenant. Beyond 200 pairs of queue and tenant, the rest are counted together.";
         AttemptsEnded: Counter "attempts_ended_total" Count ["queue" "outcome"]
-            "Attempts that ended: what the worker reported, or what took the lease away."
-            => "Many `lease_expired`: workers die or do not renew in time. Many `undelivered`: they hang up before they get an answer.";
+            "Finished attempts, by outcome."
+            => "Many `lease_expired` mean that workers die or renew too late. Many `undelivered` mean that workers disconnect before their claim returns.";
         Retried: Counter "executions_retried_total" Count ["queue"]
-            "Attempts that were spent without success and are followed by another one.";
+            "Failed attempts that will be retried.";
         Skipped: Counter "occurrences_skipped_total" Count ["queue" "reason"]
-            "Occurrences that did not run, by reason."
-            => "`misfire` and `quota` are work that somebody expected. `GET …/schedules/{schedule}/occurrences` tells which.";
+            "Scheduled times that did not run, by reason."
+            => "The reasons `misfire` and `quota` mean that expected runs were missed. `punctual schedule occurrences ID` lists them.";
         Removed: Counter "executions_removed_total" Count ["queue" "state"]
-            "Final executions that left history because their retention was over."
-            => "With state `dead_lettered`: nobody has looked at them in time.";
+            "Finished executions deleted at the end of their retention."
+            => "The state `dead_lettered` means that failed jobs were deleted. Replay them sooner, or extend the retention.";
         PruningBacklog: Gauge "history_pruning_backlog_seconds" Seconds []
             "How long the history that the leader is pruning has been past its retention; 0 when pruning has caught up."
             => "Above 10 minutes and growing: executions finish faster than they are pruned, so the disk fills. Check disk and CPU load.";
         Lateness: Histogram "lateness_seconds" Seconds ["queue" "tenant"]
-            "From the due time of an execution to its first lease."
-            => "High while `punctual_leader_claims_waiting` is 0: there are too few workers.";
+            "Time from an execution's due time to its first lease."
+            => "If it is high while `punctual_leader_claims_waiting` is 0, add workers.";
         ClaimsWaiting: Gauge "leader_claims_waiting" Count []
-            "Workers that wait for work: their claims in hand."
-            => "Page on 0 for minutes while `punctual_oldest_ready_age_seconds` grows: no worker asks for work.";
+            "Claims that are waiting for work."
+            => "Page if it is 0 for minutes while `punctual_oldest_ready_age_seconds` grows: no worker is asking for work.";
         Fired: Counter "occurrences_fired_total" Count []
             "Occurrences of schedules that became executions when they were due.";
         Granted: Counter "leases_granted_total" Count []
             "Leases granted.";
         GrantsRefused: Counter "leases_refused_total" Count []
-            "Grants that were withdrawn when they were applied, because something had changed in between.";
+            "Grants that were dropped because the state changed before they were applied.";
         LeaseLost: Counter "lease_lost_total" Count []
-            "Reports and renewals that named a lease which was over."
-            => "Each is work that may run twice. If they keep coming, take longer leases or renew earlier.";
+            "Reports and renewals for a lease that had already ended."
+            => "Each one is a job that may run twice. If they continue, use longer leases or renew earlier.";
         Processed: Counter "executions_due_total" Count []
-            "Executions whose time came: due, end of a backoff, or a deadline.";
+            "Executions that reached their due time, the end of a backoff, or a deadline.";
         Superseded: Counter "plans_superseded_total" Count []
-            "Plans for a schedule that were made again because it had changed meanwhile.";
+            "Times that a schedule's firing was recomputed because the schedule had changed.";
         Entries: Counter "leader_entries_total" Count []
             "Log entries that this node proposed and that were committed.";
         Commands: Counter "leader_commands_total" Count []
             "Commands in the log entries that this node proposed.";
         Offices: Counter "leader_offices_total" Count []
-            "Terms of office that this node has begun."
-            => "More than a few an hour: nodes lose sight of each other, or their disks stall.";
+            "Times that this node became leader."
+            => "More than a few per hour point to network problems or disk stalls.";
         Renewals: Counter "leader_office_renewals_total" Count []
-            "Renewals of office after a stall. No lease expires meanwhile.";
+            "Times that the leader extended all leases after a stall.";
         ClockJumps: Counter "clock_jumps_total" Count []
-            "Leaps of the leader's wall clock beyond `max_clock_leap` that somebody confirmed.";
+            "Confirmed jumps of the leader's wall clock beyond `max_clock_leap`.";
         Rescans: Counter "leader_rescans_total" Count []
-            "Times that the leader read everything again, because it had fallen behind the log.";
+            "Times that the leader reloaded its state because it fell behind the log.";
         Queued: Gauge "leader_queued_commands" Count []
-            "Commands that wait to be written to the log.";
+            "Commands that are waiting to be written to the log.";
         InFlight: Gauge "leader_entries_in_flight" Count []
             "Log entries that are not committed yet.";
         DueBacklog: Gauge "leader_due_backlog" Count []
-            "Occurrences and executions whose time has come and that wait to be written to the log.";
+            "Due occurrences and executions that are waiting to be written to the log.";
         DueHeld: Gauge "leader_due_entries" Count []
-            "Things that become due in the next minutes, in memory.";
+            "Timers for the next minutes that the leader holds in memory.";
         DueSpilled: Gauge "leader_due_spills" Count []
-            "Tenants with more due in the next minutes than is held in memory, by range of time.";
+            "Tenants with more upcoming timers than fit in memory, counted once per time range.";
         LeasesWatched: Gauge "leader_leases_watched" Count []
-            "Leases whose end the leader watches.";
+            "Leases that the leader is watching for expiry.";
         LineItems: Gauge "leader_ready_items" Count []
-            "Ready executions in memory; the rest of long lines is read when it is needed.";
+            "Ready executions cached in the leader's memory.";
         Lines: Gauge "leader_ready_lines" Count []
-            "Lines of ready executions, one for each queue and tenant.";
+            "Ready queues in the leader's memory, one per queue and tenant.";
         LineRows: Counter "leader_ready_rows_read_total" Count []
-            "Rows of ready lines that the leader looked at in the store: each long line once after an election, and what is granted of it.";
+            "Ready executions that the leader read from the store.";
         ClockBehind: Gauge "leader_clock_behind_seconds" Seconds []
-            "How far the leader's wall clock is behind the time of the log."
-            => "Above 1 s: its clock was set back by a few seconds. Time goes at half speed until it has caught up.";
+            "How far the leader's wall clock is behind the log's time."
+            => "Above 1 s, the clock was set back. Time runs at half speed until the clock catches up.";
         ClockOffset: Gauge "leader_clock_offset_seconds" Seconds []
-            "By how much the clock was set in all, forward or back: the distance between the time of the log and the time of day.";
+            "The sum of all clock corrections: the difference between the log's time and the time of day.";
         ClockReplanning: Gauge "leader_clock_replanning" Count []
-            "1 while schedules and due times are planned anew after the clock was set, else 0.";
+            "1 while schedules are being recomputed after a clock correction, else 0.";
         ClockUnconfirmed: Gauge "leader_clock_unconfirmed" Count []
-            "1 while nobody confirms the leader's wall clock and time goes on without it, else 0."
-            => "Page on 1: set the clock right, or run `punctual cluster accept-clock` if it is. Until then times of day may be wrong by what `punctual cluster status` shows.";
+            "1 while the leader does not trust its wall clock, else 0."
+            => "Page on 1: jobs may run at the wrong time of day. Correct the clock, or run `punctual cluster accept-clock` if it is right.";
     }
 }
 

@@ -12,24 +12,18 @@ use punctual_leader::figures::LeaderMetric;
 use punctual_leader::metric::{Kind, Metric, Unit};
 
 const HEAD: &str = "\
-# Metrics
+# Metrics reference
 
-Every node answers `GET /metrics` in Prometheus' text form. This page is written from the tables in
-`src/leader/figures.rs`, `src/api/metrics.rs` and `src/api/metrics/control.rs`; a test compares it. Do not edit by hand.
+<!-- Generated from src/leader/figures.rs, src/api/metrics.rs and src/api/metrics/control.rs. Do not edit by hand. -->
 
-**How to add up.** Scrape every node. Counters are those of a process: they begin at 0 when it starts, and every series
-whose labels are known is there from the start. What happens to work is counted once in the cluster, by the node that led
-when it was written to the log: take `sum` over the nodes, and `rate` or `increase` before it. A change of leader counts
-nothing twice. A node that dies takes along what was not scraped yet, and what it had written but not applied.
-Gauges of the leader are shown only by the node that leads: take `max` over the nodes.
+Every node serves `GET /metrics` in the Prometheus text format. [Monitor](../guides/monitoring.md) shows how to set up
+scraping, alerts and a dashboard.
 
-**Bounds.** The first 100 queues have series of their own, and the first 200 pairs of queue and tenant in
-`punctual_lateness_seconds`; everything else stands under `_other`: sums, and for ages the largest one. Ages of ready
-executions are looked up in the first 2,000 lines of a queue and tenant. Ids of schedules, executions and workers are never
-labels.
-
-**Alerts and a board** lie in [config/monitoring](../config/monitoring): `alerts.yml` for Prometheus (`rule_files`), which says of each
-alert what it means and what to do, and `grafana.json` for Grafana (Dashboards, New, Import).
+- **Counters** start at 0 with each process. An event of a job is counted once, by the node that was leader at the time.
+  Apply `rate` or `increase`, then `sum` over the nodes. If a node dies, its counts since the last scrape are lost.
+- **Gauges** of the leader appear only on the leader, so use `max` over the nodes.
+- **Labels** are limited. The first 100 queues have their own series, as do the first 200 pairs of queue and tenant. The rest
+  are combined under `_other`. Ages of ready executions cover the first 2,000 pairs. Execution and worker ids are never labels.
 ";
 
 fn all() -> impl Iterator<Item = &'static Metric> {
@@ -50,16 +44,16 @@ fn kind(metric: &Metric) -> &'static str {
 
 fn render() -> String {
     let mut page = String::from(HEAD);
-    page.push_str(
-        "\n## What to watch\n\n| metric | what it means | what to do |\n| --- | --- | --- |\n",
-    );
+    page.push_str("\n## What to watch\n\n| Metric | Meaning | What to do |\n| --- | --- | --- |\n");
     for metric in all().filter(|m| !m.advice.is_empty()) {
         let Metric {
             name, help, advice, ..
         } = metric;
         page.push_str(&format!("| `punctual_{name}` | {help} | {advice} |\n"));
     }
-    page.push_str("\n## All of them\n\n| metric | kind | labels | what it means |\n| --- | --- | --- | --- |\n");
+    page.push_str(
+        "\n## All metrics\n\n| Metric | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n",
+    );
     let sorted: BTreeMap<&str, &Metric> = all().map(|m| (m.name, m)).collect();
     for (name, metric) in sorted {
         let labels = metric.labels.iter().map(|label| format!("`{label}`"));
