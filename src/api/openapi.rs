@@ -29,10 +29,11 @@ use crate::reply::PROBLEM;
 use crate::routes::{Access, Param, Route, Routes, SchemaUse};
 use punctual_wire::Problem;
 
-const ABOUT: &str = "JSON, UTF-8, snake_case. Unknown request fields are refused with their place; clients ignore \
-    unknown response fields. In a request `null` or a missing field means the default. Instants are RFC 3339 (any \
-    offset in, UTC with milliseconds out), durations text such as `1h30m`; integers in milliseconds end in `_ms`. \
-    Errors are RFC 9457 problems with a `code` of the closed list below. Any node takes any call.";
+const ABOUT: &str = "Requests and responses are UTF-8 JSON with snake_case names. Unknown request fields are rejected with their \
+ location; clients must ignore unknown response fields. In a request, `null` or a missing field means the default. Timestamps are \
+ RFC 3339: requests can use any offset, and responses use UTC with milliseconds. Durations are text such as `1h30m`; integer \
+ fields in milliseconds end in `_ms`. Errors are RFC 9457 problems with a `code` from the fixed list below. Any node accepts any \
+ request.";
 
 /// Name of the security scheme.
 const BEARER: &str = "bearer";
@@ -241,7 +242,7 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
     let problem = Ref::from_schema_name(Problem::name());
     let content = ContentBuilder::new().schema(Some(problem)).build();
     let response = ResponseBuilder::new()
-        .description("A problem; `code` says which.")
+        .description("An error; `code` identifies it.")
         .content(PROBLEM, content)
         .build();
     builder.response("default", response).build()
@@ -249,9 +250,9 @@ fn operation(route: &Route) -> utoipa::openapi::path::Operation {
 
 fn description(route: &Route) -> String {
     let who = match route.access {
-        Access::Local => "Answered by the node that is asked.",
-        Access::Read => "Answered by any node, linearizable unless told otherwise.",
-        Access::Leader => "Answered by the leader; any node passes it on.",
+        Access::Local => "Served by the node that receives the request.",
+        Access::Read => "Served by any node; linearizable by default.",
+        Access::Leader => "Served by the leader; other nodes forward the request.",
     };
     let full = route.adds_work.then_some(&Code::DiskReserve);
     let codes: BTreeSet<String> = route
@@ -268,14 +269,14 @@ fn description(route: &Route) -> String {
         .collect();
     let who = match (route.right(), roles.as_slice()) {
         (Right::Open, _) => format!("{who} No token needed."),
-        (_, []) => format!("{who} For every token."),
-        (_, roles) => format!("{who} For the role {}.", roles.join(" or ")),
+        (_, []) => format!("{who} Any token is accepted."),
+        (_, roles) => format!("{who} Requires the role {}.", roles.join(" or ")),
     };
     match codes.is_empty() {
         true => who,
         false => {
             let list = codes.into_iter().collect::<Vec<_>>().join(", ");
-            format!("{who} Problems of its own: {list}.")
+            format!("{who} Errors specific to this endpoint: {list}.")
         }
     }
 }
@@ -285,14 +286,14 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
     if route.keyed {
         out.push((
             "Idempotency-Key",
-            "Makes a repeat within 24 hours answer the first result (`Idempotency-Replayed: true`). Scope: tenant, \
-             method and path; bodies are compared as canonical JSON.",
+            "A request repeated with the same key within 24 hours returns the first result (`Idempotency-Replayed: true`). Keys \
+             are scoped to tenant, method and path; bodies are compared as canonical JSON.",
         ));
     }
     if route.id == "submitExecution" {
         out.push((
             "Prefer",
-            "`return=minimal`: a new execution is answered with `execution_id` alone, which is cheaper.",
+            "`return=minimal`: the response for a new execution contains only `execution_id`, which is cheaper.",
         ));
     }
     if route.id == "submitExecutions" {
@@ -304,10 +305,13 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
     if route.conditional {
         out.push((
             "If-Match",
-            "Only if the object has this ETag, or exists at all (`*`); else 412.",
+            "Proceed only if the object has this ETag, or with `*` if it exists; otherwise 412.",
         ));
         if matches!(route.method, "PUT") {
-            out.push(("If-None-Match", "`*`: create only; else 412."));
+            out.push((
+                "If-None-Match",
+                "`*`: proceed only if the object does not exist; otherwise 412.",
+            ));
         }
     }
     out
@@ -365,7 +369,7 @@ fn reference(used: &SchemaUse) -> RefOr<Schema> {
     let cursor = ObjectBuilder::new()
         .schema_type(SchemaType::from_iter([Type::String, Type::Null]))
         .description(Some(
-            "Give it back as `cursor`; `null`: this was the last page.",
+            "Pass this as `cursor` to get the next page; `null` on the last page.",
         ));
     RefOr::T(Schema::Object(
         ObjectBuilder::new()

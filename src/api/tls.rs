@@ -79,7 +79,7 @@ impl CertificateFiles {
         let chain = certificates(&self.certificate, &texts.certificate)?;
         let ends_at = chain.iter().filter_map(|part| expiry::ends_at(part)).min();
         let private = PrivateKeyDer::from_pem_slice(&texts.key)
-            .map_err(|error| format!("{key} holds no private key in PEM: {error}"))?;
+            .map_err(|error| format!("{key} contains no private key in PEM format: {error}"))?;
         let certified = CertifiedKey::from_der(chain, private, &provider())
             .map_err(|error| format!("{certificate} and {key} cannot be used together: {error}"))?;
         let (server, connector) = match self.authority.as_ref().zip(texts.authority.as_ref()) {
@@ -107,7 +107,7 @@ fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>
     let all = all.map_err(|error| format!("{path} is not PEM: {error}"))?;
     if all.is_empty() {
         return Err(format!(
-            "{path} holds no certificate: it needs a part that begins with -----BEGIN CERTIFICATE-----"
+            "{path} contains no certificate: it needs a part that begins with -----BEGIN CERTIFICATE-----"
         ));
     }
     Ok(all)
@@ -170,7 +170,7 @@ impl Tls {
             false => ("runs out", "is refused then"),
         };
         Some(format!(
-            "the certificate in {file}, or one behind it, {does} at {end}, and {then}: put a new one in its place"
+            "the certificate in {file}, or one in its chain, {does} at {end}, and {then}: replace it"
         ))
     }
 
@@ -215,7 +215,7 @@ impl Tls {
                 let file = self.files.certificate.display();
                 tracing::info!(%file, "new connections see the new certificate");
             }
-            Err(why) => tracing::warn!("the certificate stays the one before: {why}"),
+            Err(why) => tracing::warn!("keeping the previous certificate: {why}"),
         }
     }
 

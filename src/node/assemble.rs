@@ -147,7 +147,7 @@ async fn wind_down(
     let signal = signals.next().await;
     tracing::info!(
         signal,
-        "stopping: finishing what is in hand (a second signal ends at once)"
+        "stopping: finishing requests in progress (a second signal stops at once)"
     );
     super::full_disk::give_up();
     api.begin_stop();
@@ -163,7 +163,9 @@ async fn hand_over(node: &dyn Consensus) {
     if status.is_leader() && status.members.voters.len() > 1 {
         let taken = tokio::time::timeout(HAND_OVER, node.transfer_leader(None)).await;
         if !matches!(taken, Ok(true)) {
-            tracing::info!("no other node took the lead in time; the others will elect one");
+            tracing::info!(
+                "no other node took over leadership in time; the others will elect a leader"
+            );
         }
     }
 }
@@ -287,7 +289,7 @@ fn accept_loss(config: &ServeConfig, data: &DataDir, state: &Applied) -> Result<
     match other_voters(state, config.node_id)? {
         0 => Ok(RocksLog::accept_loss(data.path(), state.position)?),
         others => Err(NodeError::Config(format!(
-            "--accept-data-loss is for a node that is alone, and {others} others vote with this one: {WAY_BACK}"
+            "--accept-data-loss is only for a single node, and this cluster has {others} other voters: {WAY_BACK}"
         ))),
     }
 }
@@ -322,7 +324,7 @@ fn announce(config: &ServeConfig, is_alone: bool) {
         tracing::info!("no authentication: only this machine can reach the API");
     } else if config.insecure_no_auth {
         tracing::warn!(
-            "insecure_no_auth: whoever reaches {} without a token can do everything",
+            "insecure_no_auth: anyone who can reach {} has full access without a token",
             config.listen
         );
     }

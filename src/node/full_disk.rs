@@ -59,9 +59,9 @@ pub(super) fn outlast(error: &dyn Display) {
     let just_had_room = had_room && started.elapsed() < SOON;
     let restart = free_bytes(&directory).and_then(|free| restart_as(free, just_had_room));
     if let Some(why) = restart.filter(|_| error.to_string().contains("No space left on device")) {
-        tracing::error!(%error, "the disk is full: this node takes no part until there is room, and then comes back by itself");
+        tracing::error!(%error, "the disk is full: this node is suspended, and resumes automatically when there is free space");
         let error = own_command().env(WAITS, why).exec();
-        tracing::error!(%error, "cannot wait for room");
+        tracing::error!(%error, "cannot wait for free disk space");
     }
 }
 

@@ -51,7 +51,7 @@ pub enum NodeError {
     Config(String),
     /// An address cannot be listened on.
     #[error(
-        "cannot listen on {address}: {source}; is another process there? (listen, peer_listen)"
+        "cannot listen on {address}: {source}; check whether another process uses the port (listen, peer_listen)"
     )]
     Listen {
         address: std::net::SocketAddr,
@@ -135,7 +135,7 @@ fn given_token(config: &ServeConfig) -> Result<Option<String>, String> {
     match Credential::of_header(&format!("Bearer {token}")) {
         Ok(_) => Ok(Some(token)),
         Err(_) => Err(format!(
-            "{} holds no token; make one with: echo \"punctual_$(openssl rand -hex 32)\"",
+            "{} contains no token; create one with: echo \"punctual_$(openssl rand -hex 32)\"",
             path.display()
         )),
     }

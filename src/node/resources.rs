@@ -125,8 +125,8 @@ pub(super) fn check_memory(config: &ServeConfig) {
     let asked = store.cache_bytes.saturating_add(store.write_buffer_bytes);
     if asked > there {
         tracing::warn!(
-            "store.cache_bytes and store.write_buffer_bytes allow {} MiB, and this machine has {} MiB: lower them, or \
-             the system may end this node",
+            "store.cache_bytes and store.write_buffer_bytes allow {} MiB, and this machine has {} MiB: lower them, or the \
+             operating system may kill this node",
             asked >> 20,
             there >> 20
         );

@@ -5,28 +5,29 @@ use utoipa::ToSchema;
 
 use crate::{Instant, ItemStatus, Operation, OperationFilter};
 
-/// Dead letters of a tenant that failed alike: the same type of error, and the same first line but for numbers, ids and quoted
+/// A tenant's dead letters with a similar error: the same error type and the same first line, ignoring numbers, ids and quoted
 /// text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeadLetterGroup {
-    /// Its name, for the parameter `group` of lists. That of zeros only holds what found no room for a group of its own.
+    /// The group's name, for the `group` parameter of list requests. The all-zero name collects dead letters for which no group
+    /// could be added.
     pub group: String,
-    /// Type of the last error, or the way in which the last attempt ended; `null`: the token does not see errors.
+    /// The type of the last error, or how the last attempt ended; `null` if the token cannot read errors.
     pub error_type: Option<String>,
-    /// First line of the error, with `#` for what holds a number and `…` for quoted text.
+    /// The first line of the error, with `#` in place of words that contain a number and `…` in place of quoted text.
     pub message: Option<String>,
-    /// How many there are.
+    /// Number of dead letters in the group.
     pub count: u64,
     /// When the first of them ended.
     pub first_at: Option<Instant>,
     /// When the latest of them ended.
     pub last_at: Option<Instant>,
-    /// How many have come since `recent_since`.
+    /// Number of dead letters since `recent_since`.
     pub recent_count: u64,
-    /// Since when they have been coming without a break of more than an hour.
+    /// Start of the latest run of dead letters without a gap of more than an hour.
     pub recent_since: Option<Instant>,
-    /// The queue that they were in; `null`: it is the group of those without one of their own.
+    /// The dead letters' queue; `null` for the all-zero group.
     pub queue: Option<String>,
     /// Kind of the latest one.
     pub kind: Option<String>,
@@ -34,48 +35,48 @@ pub struct DeadLetterGroup {
     pub execution_id: Option<String>,
 }
 
-/// Answer of `dead-letters/groups`: the largest groups first.
+/// Response body of `dead-letters/groups`: the largest groups first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeadLetterGroups {
     /// The groups, at most 1,000.
     pub items: Vec<DeadLetterGroup>,
-    /// These are all of them, with all that they count.
+    /// Whether all groups are listed, with complete counts.
     pub complete: bool,
 }
 
-/// Body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`.
+/// Request body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeadLetterChoice {
     /// Ids of dead letters, at most 1,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub execution_ids: Option<Vec<String>>,
-    /// Begins an operation on all that match, at the default pace; `POST /v1/operations` takes another.
+    /// Starts a bulk operation on all matching dead letters, at the default rate. Use `POST /v1/operations` to set another rate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<OperationFilter>,
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// What became of one dead letter.
+/// The result for one dead letter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetterResult {
     /// Id as it was sent.
     pub execution_id: String,
-    /// Id of its replay; `null` after a discard, a refusal or a dry run.
+    /// Id of the replay; `null` after a discard, an error or a dry run.
     pub replayed_as: Option<String>,
-    /// Status (201: replayed, 200: it was already, 204: discarded) and, when refused, why.
+    /// The HTTP status (201: replayed, 200: already replayed, 204: discarded), and the error if the item was rejected.
     pub result: ItemStatus,
 }
 
-/// Answer of `dead-letters:replay` and `:discard`.
+/// Response body of `dead-letters:replay` and `:discard`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetterResults {
     /// One for each id, in request order.
     pub items: Vec<DeadLetterResult>,
-    /// The operation that a filter has begun.
+    /// The operation that was started for a filter.
     pub operation: Option<Operation>,
 }
 
@@ -84,8 +85,8 @@ pub struct DeadLetterResults {
 #[serde(default)]
 #[non_exhaustive]
 pub struct DeadLetterLimit {
-    /// Most dead letters that each tenant keeps in the queue. The leader checks about every 10 seconds and deletes the oldest
-    /// ones over the limit. `null`: no limit.
+    /// Maximum number of dead letters that each tenant keeps in the queue. The leader checks about every 10 seconds and deletes
+    /// the oldest ones over the limit. `null`: no limit.
     pub max: Option<u64>,
 }
 

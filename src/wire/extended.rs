@@ -47,7 +47,7 @@ pub struct QueueStatsAdded {
 #[serde(default)]
 #[non_exhaustive]
 pub struct DeadLetterStats {
-    /// Most dead letters that each tenant keeps in the queue. `null`: no limit.
+    /// Maximum number of dead letters that each tenant keeps in the queue. `null`: no limit.
     pub max: Option<u64>,
     /// Dead letters removed because their retention ended.
     pub expired: u64,

@@ -40,7 +40,7 @@ pub fn is_own_header(name: &str) -> bool {
     })
 }
 
-/// One HTTP call.
+/// The request that an HTTP job sends.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HttpCall {
@@ -48,23 +48,23 @@ pub struct HttpCall {
     /// name, percent-encoded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// Left out: POST with a body, GET without.
+    /// Default: POST with a body, GET without.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
-    /// `${NAME}` in a value stands for the secret of that name, which only the process that calls knows.
+    /// Request headers. `${NAME}` in a value is replaced by the secret of that name, which only the sending process knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<BTreeMap<String, String>>,
     /// The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that name
     /// if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<Json>,
-    /// Longest time until the whole answer is there; left out: 30 s.
+    /// Time limit for receiving the whole response. Default: 30 s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Span>,
-    /// Statuses that are a success; left out: 200 to 299.
+    /// Statuses that count as success. Default: 200 to 299.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expect: Option<Vec<u16>>,
-    /// Statuses that are worth another attempt, beside 408, 425, 429 and 500 to 599.
+    /// Statuses to retry, in addition to 408, 425, 429 and 500 to 599.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_on: Option<Vec<u16>>,
     /// Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
@@ -73,7 +73,7 @@ pub struct HttpCall {
     pub sign: Option<String>,
 }
 
-/// The payload of an execution that is an HTTP call.
+/// The payload of an HTTP job's execution.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct HttpPayload {
     /// The request to make.

@@ -8,7 +8,7 @@ use crate::{
     Timeouts,
 };
 
-/// Which work of the tenant is meant, by the same words as in lists. What is left out does not count.
+/// Selects the tenant's work, with the same filters as list requests. Omitted fields match everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct OperationFilter {
@@ -41,17 +41,17 @@ pub struct OperationFilter {
     pub operation: Option<String>,
 }
 
-/// Settings that each schedule gets. What is left out stays as it is.
+/// Settings to apply to each schedule. Omitted fields stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ScheduleChanges {
-    /// Its queue; open executions that no worker has move with it.
+    /// The new queue. Open executions that are not leased move to it too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
     /// 0 to 9; 9 goes first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
-    /// Replaces the whole policy: what is left out of it becomes the default.
+    /// Replaces the whole retry policy; omitted fields take their defaults.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<RetryPolicy>,
     /// Replaces all time-outs.
@@ -59,29 +59,29 @@ pub struct ScheduleChanges {
     pub timeouts: Option<Timeouts>,
 }
 
-/// Body that begins an operation. Only `action` is required.
+/// Request body that starts a bulk operation. Only `action` is required.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CreateOperation {
-    /// What is done. A `backfill` has a call of its own, `…/schedules/{schedule}:backfill`.
+    /// The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`.
     pub action: OperationAction,
-    /// Tenant whose work is meant.
+    /// The tenant whose work is affected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// To what; `{}`: to all that the action is about.
+    /// Selects the objects to act on; `{}` selects all that the action applies to.
     pub filter: OperationFilter,
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Most things dealt with in a second.
+    /// Maximum number of items processed per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
-    /// Time in which it comes up to `rate`, from its beginning and from each resume.
+    /// Time over which the operation ramps up to `rate`, at its start and after each resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ramp: Option<Span>,
-    /// Executions that `replay` makes first. It goes on when each of them has been tried.
+    /// Number of executions that `replay` creates first. It continues when each of them has been attempted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<u32>,
-    /// `replay` pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never.
+    /// `replay` pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<u32>,
     /// How `cancel` ends running executions.
@@ -92,135 +92,136 @@ pub struct CreateOperation {
     pub set: Option<ScheduleChanges>,
 }
 
-/// Body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times that already ran run again, unless the
-/// request has `skip_succeeded=true`.
+/// Request body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times that already ran run
+/// again, unless the request has `skip_succeeded=true`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Backfill {
-    /// The first nominal time at the earliest.
+    /// Start of the range (inclusive).
     pub from: Instant,
-    /// All nominal times are before it; not in the future.
+    /// End of the range (exclusive). Must not be in the future.
     pub to: Instant,
-    /// Instead of the schedule's overlap policy. With `allow` they run side by side, with any other one after the other.
+    /// Overrides the schedule's overlap policy. With `allow` the executions run concurrently, and otherwise one at a time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Most executions created in a second.
+    /// Maximum number of executions created in a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
-    /// Time in which it comes up to `rate`, from its beginning and from each resume.
+    /// Time over which the operation ramps up to `rate`, at its start and after each resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ramp: Option<Span>,
-    /// Executions that are made first. It goes on when each of them has been tried.
+    /// Number of executions to create first. The backfill continues when each of them has been attempted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<u32>,
-    /// It pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never.
+    /// The backfill pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<u32>,
 }
 
-/// Body of `:pause`, `:resume` and `:abort` of an operation; may be left out.
+/// Request body of `:pause`, `:resume` and `:abort` of an operation; optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SteerOperation {
-    /// Why, in words for people; at most 1 KiB.
+    /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// Where an operation stands.
+/// The state of an operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationState {
-    /// It goes on.
+    /// The operation is in progress.
     #[default]
     Running,
     /// Somebody paused it, or it paused itself because too many of its executions failed.
     Paused,
-    /// Everything is dealt with. The executions that it made may still be open.
+    /// All items are processed. Executions that the operation created may still be open.
     Done,
-    /// Somebody ended it; what was done stays done.
+    /// A user aborted the operation. Changes already made remain.
     Aborted,
 }
 
-/// Why something was not done.
+/// The reason why an operation could not process an item or cannot continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperationObstacle {
-    /// A problem code, as the same call on one object would answer; or `executions_open`: what the operation made needs workers.
+    /// The problem code that the same request on one object would return, or `executions_open` if the operation is waiting for
+    /// workers to run its executions.
     pub code: String,
-    /// For people.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
-/// What became of the executions that an operation made.
+/// Counts of the executions that an operation created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OperationExecutions {
-    /// How many there are; `GET …/executions?operation=` lists them.
+    /// Number of executions created. `GET …/executions?operation=` lists them.
     pub made: u64,
     /// How many are not final.
     pub open: u64,
     /// How many have had their first attempt, or ended without one.
     pub tried: u64,
-    /// How many failed at it.
+    /// Number of executions whose first attempt failed.
     pub failed: u64,
 }
 
-/// A piece of bulk work, with its progress.
+/// A bulk operation, with its progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Operation {
     /// Its name; `null` in a dry run.
     pub operation: Option<String>,
-    /// Tenant whose work it is about.
+    /// The tenant whose work is affected.
     pub tenant: String,
     /// What is done.
     pub action: OperationAction,
-    /// To what.
+    /// Selects the objects to act on.
     pub filter: OperationFilter,
-    /// The first nominal time of a backfill at the earliest.
+    /// Start of a backfill's range (inclusive).
     pub from: Option<Instant>,
-    /// The end of its range.
+    /// End of a backfill's range (exclusive).
     pub to: Option<Instant>,
-    /// Most things dealt with in a second.
+    /// Maximum number of items processed per second.
     pub rate: u32,
-    /// Time in which it comes up to that; `null`: at once.
+    /// Time over which the operation ramps up to `rate`; `null`: no ramp.
     pub ramp: Option<Span>,
     /// What an update changes.
     pub set: Option<ScheduleChanges>,
-    /// Executions that it makes first.
+    /// Number of canary executions that the operation creates first.
     pub canary: u32,
     /// Share of failures above which it pauses itself, in percent.
     pub max_failed: u32,
-    /// Where it stands.
+    /// The operation's state.
     pub state: OperationState,
     /// Who paused it, when and why; by `operation`: it paused itself.
     pub paused: Option<Paused>,
-    /// Who began it.
+    /// Who started the operation.
     pub created_by: String,
-    /// Why.
+    /// The reason that the user gave.
     pub reason: Option<String>,
-    /// When.
+    /// When the operation was started.
     pub created_at: Instant,
     /// When it ended.
     pub ended_at: Option<Instant>,
-    /// When the deletion of a tenant begins to remove things. Until then an abort loses nothing.
+    /// When a tenant deletion starts removing data. An abort before then loses nothing.
     pub hold_until: Option<Instant>,
-    /// What matched when it began.
+    /// Number of items that matched at the start.
     pub matched: u64,
-    /// `matched` and `left` are lower bounds: not everything was looked at.
+    /// Whether `matched` and `left` are lower bounds, because not all items were examined.
     pub at_least: bool,
-    /// Things that it dealt with.
+    /// Number of items processed.
     pub done: u64,
-    /// Things that it could not deal with.
+    /// Number of items that could not be processed.
     pub refused: u64,
-    /// What is left of `matched`.
+    /// Number of matched items that remain.
     pub left: u64,
-    /// Why the last one was refused.
+    /// The error of the last item that could not be processed.
     pub refusal: Option<OperationObstacle>,
-    /// Why it does not go on just now; it tries again by itself.
+    /// Why the operation is waiting. It retries automatically.
     pub waits_for: Option<OperationObstacle>,
     /// The executions that it made.
     pub executions: OperationExecutions,
-    /// In a dry run, the first things that match.
+    /// In a dry run, the first matching items.
     pub sample: Vec<String>,
 }

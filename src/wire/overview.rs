@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// What a [`Concern`] is about; the worst first.
+/// The subject of a [`Concern`], most severe first.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema,
 )]
@@ -16,7 +16,7 @@ pub enum ConcernObject {
     Cluster,
     /// A group of dead letters that has grown in the last day.
     DeadLetters,
-    /// A schedule that paused itself, or whose alarm has sounded.
+    /// A schedule that paused itself, or whose `not_succeeded_within` alarm was raised.
     Schedule,
     /// A queue whose ready work does not start.
     Queue,
@@ -30,13 +30,13 @@ pub enum ConcernObject {
     Plans,
 }
 
-/// Something that needs somebody.
+/// A problem that needs attention.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Concern {
     /// The kind of thing that `id` names.
     pub object: ConcernObject,
-    /// Whose it is; `null` for the cluster and for queues.
+    /// The object's tenant; `null` for the cluster and for queues.
     pub tenant: Option<String>,
     /// Name of the group, schedule, queue, operation or provider; empty for the cluster.
     pub id: String,
@@ -44,7 +44,7 @@ pub struct Concern {
     pub condition: String,
     /// How many executions, resources or plans it is about, where that is known; else 0.
     pub count: u64,
-    /// In a sentence, for people.
+    /// A human-readable description.
     pub detail: String,
 }
 
@@ -56,49 +56,49 @@ pub struct Activity {
     pub from: Option<Instant>,
     /// Executions that got their first lease.
     pub started: u64,
-    /// Executions that ended well.
+    /// Executions that succeeded.
     pub succeeded: u64,
     /// Executions that were dead-lettered or expired.
     pub failed: u64,
     /// Occurrences that did not run.
     pub skipped: u64,
-    /// Half of those started were at most so late; rounded up by less than an eighth.
+    /// Median lateness of the executions that started, rounded up by less than an eighth.
     pub lateness_p50_ms: u64,
-    /// The same for 99 of 100.
+    /// The 99th percentile of lateness, rounded in the same way.
     pub lateness_p99_ms: u64,
 }
 
-/// Answer of `/v1/overview`.
+/// Response body of `/v1/overview`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Overview {
-    /// The worst twenty.
+    /// The 20 most severe problems.
     pub concerns: Vec<Concern>,
     /// How many more were found.
     pub more: u64,
-    /// The last hour, or the time since the leader took office; `null`: the token does not reach everything.
+    /// Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or queues.
     pub hour: Option<Activity>,
-    /// The same by minute, oldest first; the last one is not over.
+    /// Activity by minute, oldest first. The last minute is incomplete.
     pub minutes: Vec<Activity>,
 }
 
-/// What became of the executions of a schedule that were due on one day.
+/// The outcomes of a schedule's executions that were due on one day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ScheduleDay {
     /// The day in UTC, as `2026-03-29`.
     pub date: String,
-    /// Those that ended well.
+    /// Executions that succeeded.
     pub succeeded: u32,
-    /// Those that were dead-lettered or expired.
+    /// Executions that were dead-lettered or expired.
     pub failed: u32,
-    /// Those that somebody, or the overlap policy, cancelled.
+    /// Executions that a user or the overlap policy cancelled.
     pub cancelled: u32,
-    /// The longest that one of them waited for its first lease.
+    /// The longest time that an execution waited for its first lease.
     pub worst_lateness_ms: u64,
 }
 
-/// Answer of `schedules/{schedule}/days`.
+/// Response body of `schedules/{schedule}/days`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ScheduleDays {

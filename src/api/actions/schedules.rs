@@ -125,8 +125,7 @@ impl Api {
         if let Some((row, _)) = &present
             && !call.rights.reaches_work_in(&self.state(call), row.queue)
         {
-            let detail =
-                "there is a schedule of this name in a queue that the token does not reach";
+            let detail = "a schedule with this name exists in a queue that the token cannot access";
             return Err(Error::new(Code::QueueNotAllowed, detail));
         }
         let now = self.leader.now().shown();
@@ -330,7 +329,7 @@ fn check_future(definition: &Definition, plan: &Plan, now: Timestamp) -> Result<
     }
     let mut issues = Issues::default();
     let detail =
-        format!("the rule has no occurrence after {now}, which is now: it would never fire");
+        format!("the rule has no occurrence after the current time, {now}, so it would never fire");
     issues.add_at("/rule".into(), "no_future_occurrence", detail);
     issues.finish()
 }

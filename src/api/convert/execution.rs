@@ -38,7 +38,7 @@ pub fn submission(
     let unique = wire.unique.as_ref().map(|u| {
         let place = at.key("unique");
         if u.on_conflict == Some(wire::OnConflict::BufferOne) && after.is_some() {
-            let detail = "buffer_one waits for the holder of the key alone; leave out after";
+            let detail = "buffer_one waits only for the execution that has the key; remove after";
             issues.add(&place.key("on_conflict"), "contradiction", detail);
         }
         UniqueKey {
@@ -95,7 +95,7 @@ fn after(issues: &mut Issues, at: &At<'_>, wire: &wire::SubmitExecution) -> Opti
             issues.add(
                 &place,
                 "required",
-                "is required beside run_if and otherwise: the ids to wait for",
+                "is required with run_if and otherwise: the ids of the executions to wait for",
             );
         }
         return None;
@@ -109,7 +109,7 @@ fn after(issues: &mut Issues, at: &At<'_>, wire: &wire::SubmitExecution) -> Opti
         issues.add(
             &at.key("otherwise"),
             "contradiction",
-            "dead_letter belongs to run_if succeeded; leave it out",
+            "dead_letter is valid only with run_if succeeded; remove it",
         );
     }
     let ids = names.iter().enumerate();

@@ -27,7 +27,7 @@ pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
             for (is_there, field) in [(other.is_some(), "kind"), (has_payload, "payload")] {
                 if is_there {
                     let detail = format!(
-                        "an HTTP call has no {field} of its own; leave one of the two out (in a patch: \"http\": null)"
+                        "{field} cannot be combined with an HTTP job; remove one of them (in a patch: \"http\": null)"
                     );
                     issues.add(&at.key(field), "contradiction", detail);
                 }
@@ -106,26 +106,26 @@ pub fn check(issues: &mut Issues, at: &At<'_>, call: &HttpCall) {
         issues.add(
             &at.key("method"),
             "invalid",
-            format!("{method:?} is no method"),
+            format!("{method:?} is not an HTTP method"),
         );
     }
     let headers = at.key("headers");
     for (name, value) in call.headers.iter().flatten() {
         let place = headers.key(name);
         if HeaderName::from_bytes(name.as_bytes()).is_err() {
-            issues.add(&place, "invalid", "is no name of a header");
+            issues.add(&place, "invalid", "is not a valid header name");
         } else if is_own_header(name) {
             issues.add(
                 &place,
                 "invalid",
-                "is set by whoever makes the call; leave it out",
+                "is set automatically when the request is sent; remove it",
             );
         }
         if HeaderValue::from_str(value).is_err() {
             issues.add(
                 &place,
                 "invalid",
-                "holds what no header may: line ends or control characters",
+                "must not contain line breaks or control characters",
             );
         }
     }
@@ -136,7 +136,7 @@ pub fn check(issues: &mut Issues, at: &At<'_>, call: &HttpCall) {
         let place = at.key(name);
         for (index, status) in statuses.iter().flatten().enumerate() {
             if !(100..=599).contains(status) {
-                let detail = format!("{status} is no status: they are 100 to 599");
+                let detail = format!("{status} is not an HTTP status; use 100 to 599");
                 issues.add(&place.index(index), "invalid", detail);
             }
         }
@@ -146,7 +146,7 @@ pub fn check(issues: &mut Issues, at: &At<'_>, call: &HttpCall) {
 /// Errors do not repeat the address: it may hold a password.
 fn check_url(issues: &mut Issues, at: &At<'_>, url: Option<&str>) {
     let Some(url) = url else {
-        return issues.add(at, "required", "is required: the address to call");
+        return issues.add(at, "required", "is required: the URL to request");
     };
     let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
     if after_scheme
@@ -163,14 +163,14 @@ fn check_url(issues: &mut Issues, at: &At<'_>, url: Option<&str>) {
     let is_http = matches!(scheme, Some("http" | "https"));
     match authority {
         Some(authority) if is_http && authority.as_str().contains('@') => {
-            let detail = "holds a password; send a header that names a secret: \"authorization\": \"Basic ${NAME}\"";
+            let detail = "contains a password; send it in a header that refers to a secret: \"authorization\": \"Basic ${NAME}\"";
             issues.add(at, "invalid", detail);
         }
         Some(authority) if is_http && !authority.host().is_empty() => {}
         _ => issues.add(
             at,
             "invalid",
-            "is no address that can be called: write http:// or https://, a host and a path, in ASCII without blanks",
+            "is not a valid URL: write http:// or https://, a host and a path, in ASCII without spaces",
         ),
     }
 }

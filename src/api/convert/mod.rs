@@ -77,7 +77,7 @@ pub fn worker(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<WorkerId> 
 fn fits_address(issues: &mut Issues, at: &At<'_>, text: &str) {
     if matches!(text, "." | "..") {
         let detail = format!(
-            "is {text:?}, which clients cut out of addresses, percent-encoded too: add another character"
+            "is {text:?}, which HTTP clients remove from URLs even when it is percent-encoded; add another character"
         );
         issues.add(at, "invalid", detail);
     }
@@ -126,7 +126,7 @@ pub fn labels(
             );
         }
         if name.contains('=') {
-            issues.add(&place, "invalid", "a label's name may not hold \"=\"");
+            issues.add(&place, "invalid", "a label's name must not contain \"=\"");
         }
     }
     labels

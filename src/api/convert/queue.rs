@@ -162,7 +162,7 @@ pub fn key_slots(
         issues.add(
             at,
             "invalid",
-            "needs a concurrency_key, whose slots these are",
+            "needs a concurrency_key, because it counts that key's slots",
         );
     }
     Some(slots)
@@ -173,7 +173,7 @@ pub fn preference(issues: &mut Issues, at: &At<'_>, wire: wire::Preference) -> B
         issues.add(
             &at.key("labels"),
             "required",
-            "is required: one label at least",
+            "is required: at least one label",
         );
     }
     Box::new(Preference {

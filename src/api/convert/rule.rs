@@ -103,8 +103,7 @@ fn only_of_cron(issues: &mut Issues, at: &At<'_>, wire: &wire::Rule) {
         ),
     ];
     for (name, _) in given.iter().filter(|(_, given)| *given) {
-        let detail =
-            "belongs to cron: other rules have their own reading; leave it out, or set it to null";
+        let detail = "is valid only for a cron rule; remove it, or set it to null";
         issues.add(&at.key(name), "invalid", detail);
     }
 }
@@ -149,7 +148,7 @@ fn when(
         return None;
     };
     if wire.anchor.is_some() && *only != "every" {
-        let detail = format!("belongs to every; this rule has {only}");
+        let detail = format!("is valid only with every; this rule has {only}");
         issues.add(&at.key("anchor"), "invalid", detail);
     }
     if let Some(text) = &wire.at {
@@ -175,7 +174,7 @@ fn when(
     if let Some(delay) = wire.after_end {
         if wire.jitter.is_some_and(|jitter| jitter.0 > Millis::ZERO) {
             let detail =
-                "belongs to rules with times of their own; those of after_end follow executions";
+                "cannot be used with after_end, whose times depend on when executions finish";
             issues.add(&at.key("jitter"), "invalid", detail);
         }
         let delay = issues.span(&at.key("after_end"), delay, &limits::EVERY_MS);

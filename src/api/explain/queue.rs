@@ -54,8 +54,8 @@ pub(crate) fn explain_queue(
     });
     let otherwise = held.unwrap_or_else(|| {
         let sentence = match waiting.is_empty() {
-            true => "nothing in it is ready",
-            false => "nothing holds its ready work back",
+            true => "the queue has no ready executions",
+            false => "nothing blocks the queue's ready executions",
         };
         sentence.to_owned()
     });

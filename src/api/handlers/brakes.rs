@@ -27,20 +27,23 @@ const OF_KEY: &str = "/v1/tenants/{tenant}/keys/{key}/brake";
 pub(super) fn routes() -> Vec<Route> {
     let puts = |pattern, id| {
         Route::new("PUT", pattern, id, handler!(put))
-            .says("brakes", "Sets its brake; mode `off` removes it.")
+            .says("brakes", "Sets the circuit breaker; mode `off` removes it.")
             .writes()
             .takes::<wire::Brake>()
             .gives::<wire::Brake>(200, "Updated or unchanged; `X-Outcome` says which.")
     };
     let gets = |pattern, id| {
         Route::new("GET", pattern, id, handler!(get))
-            .says("brakes", "Reads its brake; without one the mode is `off`.")
+            .says(
+                "brakes",
+                "Reads the circuit breaker. If none is set, the mode is `off`.",
+            )
             .reads()
             .gives::<wire::Brake>(200, "The brake.")
     };
     vec![
         Route::new("GET", "/v1/brakes", "listBrakes", handler!(list))
-            .says("brakes", "Lists the brakes that are not off.")
+            .says("brakes", "Lists the circuit breakers that are not off.")
             .reads()
             .lists()
             .gives_page::<wire::Brake>("A page.")

@@ -22,7 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
             .says("executions", summary)
             .writes()
             .takes::<wire::DeadLetterChoice>()
-            .gives::<wire::DeadLetterResults>(200, "An answer for each id, or the operation.")
+            .gives::<wire::DeadLetterResults>(200, "A result for each id, or the bulk operation.")
             .refuses(&[
                 Code::TenantNotFound,
                 Code::QueueNotAllowed,
@@ -34,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/tenants/{tenant}/dead-letters:replay",
             "replayDeadLetters",
             handler!(replay),
-            "Runs dead letters again: up to 1,000 by id, or all that match.",
+            "Replays dead letters: up to 1,000 by id, or all that match a filter.",
         )
         .adds_work(),
         act(

@@ -60,7 +60,7 @@ fn writes() -> Vec<Route> {
             .adds_work()
             .takes::<wire::SubmitExecution>()
             .gives::<wire::Execution>(201, "Created. With `Prefer: return=minimal` only its id.")
-            .gives::<wire::Execution>(200, "An existing one answers, or a dry run.")
+            .gives::<wire::Execution>(200, "An existing execution, or the result of a dry run.")
             .refuses(SUBMIT),
         batch::route().param("keep_latest", "boolean", KEEP_LATEST),
         Route::new(
@@ -69,7 +69,10 @@ fn writes() -> Vec<Route> {
             "cancelExecution",
             handler!(cancel),
         )
-        .says("executions", "Asks for the end of an execution.")
+        .says(
+            "executions",
+            "Cancels an execution, or asks its worker to stop.",
+        )
         .writes()
         .conditional()
         .may_take::<wire::Cancel>()
@@ -102,9 +105,9 @@ fn reads() -> Vec<Route> {
                 "string",
                 "`basic` (default) leaves payloads out; `full`.",
             )
-            .param("schedule", "string", "Only those of this schedule.")
-            .param("queue", "string", "Only those of this queue.")
-            .param("kind", "string", "Only those of this kind.")
+            .param("schedule", "string", "Only executions of this schedule.")
+            .param("queue", "string", "Only executions in this queue.")
+            .param("kind", "string", "Only executions of this kind.")
             .param("label", "string", "`name=value`, or `name` for any value.")
             .param(
                 "group",
@@ -114,14 +117,20 @@ fn reads() -> Vec<Route> {
             .param(
                 "operation",
                 "string",
-                "Only those that this operation made.",
+                "Only executions created by this operation.",
             )
-            .param("due_from", "instant", "Due at or after it.")
+            .param("due_from", "instant", "Due at or after this time.")
             .param("due_to", "instant", "Due before it.")
-            .param("finished_from", "instant", "Ended at or after it.")
+            .param(
+                "finished_from",
+                "instant",
+                "Finished at or after this time.",
+            )
             .param("finished_to", "instant", "Ended before it.")
-            .param("prefix", "string", "Only ids that begin with it.")
-            .gives_page::<wire::Execution>("A page: open ones, then final ones, newest id first.")
+            .param("prefix", "string", "Only ids with this prefix.")
+            .gives_page::<wire::Execution>(
+                "A page of executions: open first, then finished, newest id first.",
+            )
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor])
     };
     let states = "Execution states, separated by commas. `running` is an alias of `leased`, and `failed` of `dead_lettered`.";

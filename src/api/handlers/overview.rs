@@ -43,11 +43,11 @@ const BEHIND: u64 = 10_000;
 
 pub(super) fn route() -> Route {
     Route::new("GET", "/v1/overview", "getOverview", handler!(get))
-        .says("cluster", "What needs somebody, the worst first; load and lateness of the last hour.")
+        .says("cluster", "Shows problems that need attention, most severe first, and the load and lateness of the last hour.")
         .asks_leader()
         .needs(Right::Read)
         .narrows()
-        .gives::<wire::Overview>(200, "Dead letters are those of the first 50 tenants, queues the 50 with the most ready work.")
+        .gives::<wire::Overview>(200, "Dead letters cover the first 50 tenants; queues cover the 50 with the most ready work.")
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

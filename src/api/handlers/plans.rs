@@ -31,7 +31,7 @@ const EDITS: &[&str] = &[
 
 /// Gives such a call its parameter.
 pub(super) fn with_force(route: Route) -> Route {
-    let about = "For admins: changes it although a manifest manages it (else 409 `managed_by_manifest`), and records that as drift.";
+    let about = "For admins: changes the object even if a manifest manages it, and records the change as drift. Without it, the response is 409 `managed_by_manifest`.";
     match EDITS.contains(&route.id) {
         true => route.param("force", "boolean", about),
         false => route,
@@ -58,8 +58,11 @@ pub(super) fn routes() -> Vec<Route> {
     let plans = |route: Route| {
         route
             .adds_work()
-            .gives::<wire::Plan>(201, "Stored; no object has changed.")
-            .gives::<wire::Plan>(200, "Empty or a dry run: not stored.")
+            .gives::<wire::Plan>(201, "The plan was stored; no object has changed.")
+            .gives::<wire::Plan>(
+                200,
+                "The plan is empty or this is a dry run, so it was not stored.",
+            )
     };
     let read = |pattern, id, handler: Handler, summary| {
         Route::new("GET", pattern, id, handler)
@@ -67,17 +70,17 @@ pub(super) fn routes() -> Vec<Route> {
             .reads()
     };
     let mut rows = vec![
-        plans(write("/v1/plans", "createPlan", handler!(create), "Computes the changes from a collection to its manifests, and what policies say of them."))
+        plans(write("/v1/plans", "createPlan", handler!(create), "Plans the changes that make a collection match its manifests, and checks them against policies."))
             .takes::<wire::CreatePlan>()
             .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved]),
-        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Makes a plan that goes back to earlier versions, and pins those that it replaces."))
+        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions and pins the versions that it replaces."))
             .takes::<wire::CreateRollback>()
             .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
-        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Makes a plan by which the job as it is at its provider becomes the desired state."))
+        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that makes the job's current state at its provider the desired state."))
             .refuses(&[Code::ResourceNotFound, Code::ResourceBusy]),
         read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
             .lists()
-            .param("collection", "string", "Only of this collection.")
+            .param("collection", "string", "Only this collection.")
             .gives_page::<wire::Plan>("A page."),
         read("/v1/plans/{plan}", "getPlan", handler!(get), "Reads a plan by its id or hash.")
             .gives::<wire::Plan>(200, "The plan, without its changes.")
@@ -116,7 +119,7 @@ fn decisions() -> [Route; 3] {
             "/v1/plans/{plan}:reject",
             "rejectPlan",
             handler!(reject),
-            "Ends a plan; what is applied of it stays.",
+            "Rejects a plan. Changes already applied are not undone.",
         )
         .needs(Right::Operate)
         .refuses(&[PlanNotFound, PlanHashMismatch, PlanEnded]),
@@ -124,7 +127,7 @@ fn decisions() -> [Route; 3] {
             "/v1/plans/{plan}:apply",
             "applyPlan",
             handler!(apply),
-            "Applies changes for up to five seconds; call it again while the status is `applying`.",
+            "Applies changes for up to five seconds. Repeat the request while the status is `applying`.",
         )
         .adds_work()
         .refuses(&[

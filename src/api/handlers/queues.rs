@@ -43,13 +43,13 @@ fn pauses() -> Vec<Route> {
             "/v1/queues/{queue}:pause",
             "pauseQueue",
             handler!(pause),
-            "Grants nothing from it until resumed.",
+            "Pauses a queue: none of its executions is leased until it is resumed.",
         ),
         act(
             "/v1/queues/{queue}:resume",
             "resumeQueue",
             handler!(resume),
-            "Grants from it again.",
+            "Resumes a paused queue.",
         ),
     ]
 }
@@ -84,7 +84,7 @@ fn definitions() -> Vec<Route> {
         Route::new("DELETE", ITEM, "deleteQueue", handler!(delete))
             .says(
                 "queues",
-                "Deletes a queue that holds no open execution and that no schedule names.",
+                "Deletes a queue that has no open executions and that no schedule uses.",
             )
             .writes()
             .conditional()
@@ -103,7 +103,7 @@ fn definitions() -> Vec<Route> {
         )
         .says(
             "queues",
-            "Depth by state and tenant, and the oldest due time.",
+            "Shows a queue's depth by state and tenant, and its oldest due time.",
         )
         .reads()
         .narrows()
@@ -226,7 +226,7 @@ async fn in_use(api: &Arc<Api>, queue: QueueId, refusal: Error) -> Result<Error,
         None => refusal,
         Some((schedule, tenant)) => Error {
             detail: format!(
-                "schedule {schedule} of tenant {tenant} names the queue; give it another one, or delete it, first"
+                "schedule {schedule} of tenant {tenant} uses the queue; move the schedule to another queue or delete it first"
             ),
             ..refusal
         },

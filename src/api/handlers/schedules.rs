@@ -64,12 +64,12 @@ fn puts() -> Vec<Route> {
     let mut patch = put.clone().param(
         "payload",
         "string",
-        "`merge` (default): a payload in the patch is merged like the rest; `replace`: it takes the place of the old one \
-         as it was sent.",
+        "`merge` (default): a payload in the patch is merged like other fields; `replace`: it replaces the old payload as sent.",
     );
     patch.method = "PATCH";
     patch.id = "patchSchedule";
-    patch.summary = "Changes a schedule by a JSON merge patch (RFC 7396) of what GET answers.";
+    patch.summary =
+        "Updates a schedule with a JSON merge patch (RFC 7396) of its GET representation.";
     patch.handler = handler!(write::patch);
     patch.answers.retain(|(status, ..)| *status == 200);
     vec![
@@ -83,7 +83,7 @@ fn puts() -> Vec<Route> {
         )
         .says(
             "schedules",
-            "Creates a schedule; its name is minted when left out.",
+            "Creates a schedule. Its name is generated if omitted.",
         )
         .writes()
         .adds_work()
@@ -99,12 +99,12 @@ fn puts() -> Vec<Route> {
         )
         .says(
             "schedules",
-            "Creates or replaces up to 1,000 schedules, each on its own.",
+            "Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own.",
         )
         .writes()
         .adds_work()
         .takes::<wire::ScheduleBatch>()
-        .gives::<wire::ScheduleBatchResult>(200, "An answer for each item, in order.")
+        .gives::<wire::ScheduleBatchResult>(200, "A result for each item, in order.")
         .refuses(&[Code::TenantNotFound]),
         Route::new("DELETE", ITEM, "deleteSchedule", handler!(act::delete))
             .says("schedules", "Deletes a schedule; its open executions stay unless `cancel_open` is given.")
@@ -140,7 +140,7 @@ fn actions() -> Vec<Route> {
             "/v1/tenants/{tenant}/schedules/{schedule}:pause",
             "pauseSchedule",
             handler!(act::pause),
-            "Stops firing until resumed.",
+            "Pauses a schedule until it is resumed.",
         )
         .conditional()
         .may_take::<wire::PauseSchedule>()
@@ -149,16 +149,16 @@ fn actions() -> Vec<Route> {
             "/v1/tenants/{tenant}/schedules/{schedule}:resume",
             "resumeSchedule",
             handler!(act::resume),
-            "Fires again; a pause is caught up only when asked for.",
+            "Resumes a schedule. Occurrences missed during the pause run only if requested.",
         )
         .conditional()
         .may_take::<wire::ResumeSchedule>()
-        .gives::<wire::ResumeResult>(200, "The schedule, and what was decided about the pause."),
+        .gives::<wire::ResumeResult>(200, "The schedule, and the numbers of occurrences caught up and skipped."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:trigger",
             "triggerSchedule",
             handler!(act::trigger),
-            "Creates an execution now, beside the rule.",
+            "Runs a schedule now, in addition to its regular occurrences.",
         )
         .adds_work()
         .may_take::<wire::TriggerSchedule>()
@@ -168,7 +168,7 @@ fn actions() -> Vec<Route> {
             "/v1/tenants/{tenant}/schedules/{schedule}:backfill",
             "backfillSchedule",
             handler!(act::backfill),
-            "Runs the nominal times of a past range, as an operation.",
+            "Starts a backfill operation that runs the occurrences of a past time range.",
         )
         .adds_work()
         .param(
@@ -180,7 +180,7 @@ fn actions() -> Vec<Route> {
         .gives::<wire::Operation>(201, "It has begun.")
         .gives::<wire::Operation>(
             200,
-            "A dry run: how many times there are, and the first of them.",
+            "The result of a dry run: the number of occurrences, and the first ones.",
         ),
     ]
 }
@@ -189,7 +189,7 @@ fn reads() -> Vec<Route> {
     const NONE: &[Code] = &[Code::TenantNotFound, Code::ScheduleNotFound];
     vec![
         Route::new("GET", "/v1/upcoming", "listUpcoming", handler!(read::soon))
-            .says("schedules", "What comes next, over all schedules, by time.")
+            .says("schedules", "Lists upcoming occurrences, by time.")
             .needs(Right::Read)
             .narrows()
             .reads()
@@ -206,10 +206,10 @@ fn reads() -> Vec<Route> {
         )
         .says(
             "schedules",
-            "How its executions ended on each of the last 35 days.",
+            "Counts a schedule's execution outcomes for each of the last 35 days.",
         )
         .reads()
-        .gives::<wire::ScheduleDays>(200, "Every day, also those without any.")
+        .gives::<wire::ScheduleDays>(200, "One entry per day, including days without executions.")
         .refuses(NONE),
         Route::new("GET", ITEM, "getSchedule", handler!(read::get))
             .says("schedules", "Reads a schedule.")
@@ -233,16 +233,16 @@ fn reads() -> Vec<Route> {
             .param(
                 "calendar",
                 "string",
-                "Only those whose rule names this calendar.",
+                "Only schedules whose rule uses this calendar.",
             )
-            .param("prefix", "string", "Only those whose names begin so.")
+            .param("prefix", "string", "Only names with this prefix.")
             .param(
                 "contains",
                 "string",
                 "Only schedules whose name contains this text, ignoring case.",
             )
-            .param("queue", "string", "Only those of this queue.")
-            .param("kind", "string", "Only those of this kind.")
+            .param("queue", "string", "Only schedules in this queue.")
+            .param("kind", "string", "Only schedules of this kind.")
             .param("label", "string", "`name=value`, or `name` for any value.")
             .param(
                 "last_outcome",
@@ -284,7 +284,7 @@ fn times() -> Vec<Route> {
         )
         .says(
             "schedules",
-            "The ledger: what became of each nominal time, newest first.",
+            "Lists a schedule's history: the outcome of each occurrence, newest first.",
         )
         .reads()
         .lists()
@@ -298,7 +298,7 @@ fn times() -> Vec<Route> {
         )
         .says(
             "schedules",
-            "The definitions of a schedule, newest first: the present one and the 99 before it.",
+            "Lists a schedule's current definition and the 99 before it, newest first.",
         )
         .reads()
         .lists()
@@ -315,10 +315,10 @@ fn times() -> Vec<Route> {
             "previewSchedule",
             handler!(read::preview),
         )
-        .says("schedules", "Times of a rule that is not stored.")
+        .says("schedules", "Previews a rule without storing it.")
         .needs(Right::Known)
         .takes::<wire::Preview>()
-        .gives::<wire::PreviewResult>(200, "The occurrences, and what may surprise.")
+        .gives::<wire::PreviewResult>(200, "The occurrences and any warnings.")
         .refuses(&[Code::NotSupported]),
     ]
 }

@@ -30,21 +30,21 @@ pub fn routes() -> Vec<Route> {
     };
     vec![
         Route::new("GET", "/healthz", "health", handler!(health))
-            .says("system", "Whether the process works.")
+            .says("system", "Liveness check: whether the process is working.")
             .needs(Right::Open)
             .vital()
             .gives::<wire::Health>(200, "It does.")
             .gives::<wire::Health>(503, "It does not."),
         Route::new("GET", "/readyz", "readiness", handler!(readiness))
-            .says("system", "Whether the node can serve: it knows a leader, and one that leads fires and grants.")
+            .says("system", "Readiness check: whether the node knows a leader and, if it is the leader, fires schedules and grants leases.")
             .needs(Right::Open)
             .vital()
             .gives::<wire::Health>(200, "It can.")
             .gives::<wire::Health>(503, "It cannot."),
-        page("/metrics", "metrics", handler!(metrics), TEXT, "Figures in Prometheus text form.").needs(Right::Read),
+        page("/metrics", "metrics", handler!(metrics), TEXT, "Metrics in the Prometheus text format.").needs(Right::Read),
         page("/openapi.json", "openapi", handler!(openapi), "application/json", "This document."),
-        page("/", "home", handler!(home), HTML, "Where to go from here."),
-        page("/docs", "docs", handler!(docs), HTML, "This document, to be read and tried by people."),
+        page("/", "home", handler!(home), HTML, "Links to the main endpoints."),
+        page("/docs", "docs", handler!(docs), HTML, "Interactive API documentation."),
         page("/docs/docs.css", "docsStyle", handler!(docs_style), "text/css; charset=utf-8", "Style of the docs page."),
         page(
             "/docs/docs.js",
@@ -54,11 +54,11 @@ pub fn routes() -> Vec<Route> {
             "Script of the docs page.",
         ),
         Route::new("GET", "/v1/limits", "getLimits", handler!(get_limits))
-            .says("system", "Every bound and default of this contract.")
+            .says("system", "Lists all limits and defaults of the API.")
             .needs(Right::Open)
             .gives::<limits::Limits>(200, "The bounds."),
         Route::new("POST", "/v1/retries:preview", "previewRetries", handler!(retries))
-            .says("executions", "Delays of a retry policy.")
+            .says("executions", "Previews the delays of a retry policy.")
             .needs(Right::Known)
             .takes::<wire::RetryPreview>()
             .gives::<wire::RetryPreviewResult>(200, "The delays."),
@@ -95,7 +95,7 @@ async fn health(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     let status = api.consensus.status();
     let detail = match status.running {
         true => "Raft runs",
-        false => "Raft has stopped by an error; see the log",
+        false => "Raft stopped because of an error; see the log",
     };
     health_reply(vec![check("raft", status.running, detail)])
 }
@@ -105,7 +105,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     let is_left_out = api.consensus.is_left_out();
     let leader = match status.leader {
         Some(id) if is_left_out => {
-            format!("node {id} is not heard any more, or this node is no member")
+            format!("node {id} is no longer reachable, or this node is not a member")
         }
         Some(id) => format!("node {id} leads term {}", status.term),
         None => format!("no leader is known in term {}", status.term),
@@ -115,7 +115,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         check(
             "recovered",
             status.recovered,
-            "what was served before the last stop is applied",
+            "the node has applied everything that it served before its last stop",
         ),
         check("leader", status.leader.is_some() && !is_left_out, leader),
         check("accepting", !api.is_stopping(), "the node is not stopping"),
@@ -125,13 +125,13 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         checks.push(check("state", false, detail));
     }
     if api.config.login == Login::Required {
-        let detail =
-            "there is an admin token; a new cluster has one as soon as its nodes know each other";
+        let detail = "an admin token exists; a new cluster creates one as soon as its nodes have found each other";
         checks.push(check("access", api.has_admin(), detail));
     }
     checks.extend(http_worker_check(&api));
     if status.is_leader() {
-        let detail = "the leader has rebuilt, fires and grants";
+        let detail =
+            "the leader has rebuilt its in-memory state, fires schedules and grants leases";
         checks.push(check("office", api.leader.in_office(), detail));
         let clock = super::cluster::clock(&api);
         let detail = match clock.confirmed {
@@ -148,8 +148,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
                 None => "time follows the leader's wall clock".to_owned(),
             },
             false => format!(
-                "nobody confirms this node's wall clock, which is {:+} ms from the cluster's time: set it right, or run \
-                 `punctual cluster accept-clock`",
+                "no other node confirms this node's wall clock, which is {:+} ms from the cluster's time; correct it, or run `punctual cluster accept-clock`",
                 clock.ahead_ms
             ),
         };

@@ -25,7 +25,7 @@ pub fn routes() -> Vec<Route> {
         Route::new("GET", "/v1/workers", "listWorkers", handler!(list))
             .says(
                 "workers",
-                "Lists the workers seen since the leader took office, by id.",
+                "Lists the workers seen since the current leader was elected, by id.",
             )
             .asks_leader()
             .needs(Right::Read)
@@ -39,7 +39,7 @@ pub fn routes() -> Vec<Route> {
             "drainWorker",
             handler!(drain),
         )
-        .says("workers", "Tells a worker to claim no more.")
+        .says("workers", "Drains a worker: asks it to stop claiming work.")
         .asks_leader()
         .needs(Right::SignOff)
         .narrows()
@@ -53,7 +53,7 @@ pub fn routes() -> Vec<Route> {
         )
         .says(
             "workers",
-            "Ends a worker's polls and gives its leases back; no attempt is spent.",
+            "Signs a worker off: ends its polls and releases its leases without using an attempt.",
         )
         .asks_leader()
         .needs(Right::SignOff)

@@ -31,7 +31,7 @@ punctual_leader::metrics! {
             "How long the oldest step has been due."
             => "Look at it above 15 minutes: a provider is down, paused or has no worker, or a policy holds the step back.";
         UnknownAge: Gauge "step_unknown_age_seconds" Seconds []
-            "Age of the oldest call to a provider whose outcome is unknown."
+            "Age of the oldest request to a provider whose outcome is unknown."
             => "Page above 5 minutes: the provider cannot be read, and a job may be in either state.";
         Awaiting: Gauge "plans_awaiting_approval" Count []
             "Plans that wait for approval.";
@@ -43,7 +43,7 @@ punctual_leader::metrics! {
             "1 if the provider's last scan was incomplete, or none was complete for three scan periods."
             => "At 1 drift goes unnoticed. `punctual provider list` says why.";
         ScanAge: Gauge "provider_scan_age_seconds" Seconds ["provider"]
-            "Since the provider's last complete scan began; absent before the first.";
+            "Time since the provider's last complete scan began; absent before the first.";
         Braked: Gauge "provider_brake_engaged" Count ["provider"]
             "1 while only probes go to the provider.";
         Unmanaged: Gauge "provider_unmanaged_jobs" Count ["provider"]
@@ -51,9 +51,9 @@ punctual_leader::metrics! {
         Sent: Counter "provider_calls_total" Count ["provider"]
             "Mutations that were allowed, since the provider was created. Every node shows all of them: take `max`.";
         Throttled: Counter "provider_calls_throttled_total" Count ["provider"]
-            "Of these, the ones that the provider put off.";
+            "Mutations that the provider throttled.";
         Resolved: Counter "provider_calls_resolved_total" Count ["provider"]
-            "Of these, the ones whose answer was lost and whose outcome an observation told.";
+            "Mutations whose response was lost and whose outcome was later observed.";
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) fn settle(schemas: &mut Map<String, Value>, uses: &Uses) {
     for name in &uses.patched {
         if let Some(Value::Object(mut patch)) = schemas.get(name).cloned() {
             patch.remove("required");
-            let about = format!("A merge patch of `{name}`: what is left out stays as it is.");
+            let about = format!("A merge patch of `{name}`. Omitted fields stay unchanged.");
             patch.insert("description".to_owned(), about.into());
             schemas.insert(patch_of(name), patch.into());
         }

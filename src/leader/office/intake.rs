@@ -53,7 +53,7 @@ impl Office {
 
     /// Effects were lost: what memory knows is read again from the store.
     fn distrust_everything(&mut self) {
-        tracing::warn!("effects were lost; reading everything again");
+        tracing::warn!("the leader missed some state changes; rebuilding its in-memory state");
         let replica = Arc::clone(&self.shared.replica);
         let resident = replica.resident();
         self.due.distrust(resident.cluster.due_from);

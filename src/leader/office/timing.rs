@@ -67,7 +67,7 @@ impl Office {
     /// The clock is judged when office is taken, and only then.
     fn watch_clock(&mut self) {
         if self.shared.clock.lock().is_outdated() {
-            tracing::warn!("the wall clock has to be judged again: taking office anew");
+            tracing::warn!("the wall clock must be checked again; reinitialising the leader");
             self.ended = Some(Ended::Deposed);
             // Trusted time may stand at a leap that the next office makes a correction of.
             return;
@@ -81,7 +81,7 @@ impl Office {
         if let Some(age) = age.filter(|age| *age > QUORUM_LOST.0) {
             tracing::warn!(
                 age_ms = age,
-                "no majority answers; out of office until one does"
+                "a majority of the nodes is not responding; the leader is suspended until it does"
             );
             self.ended = Some(Ended::Deposed);
         }

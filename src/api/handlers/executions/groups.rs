@@ -21,7 +21,7 @@ pub(super) fn route() -> Route {
     )
     .says(
         "executions",
-        "Counts dead letters by what went wrong: how many failed alike, and since when.",
+        "Groups dead letters by error, with each group's count and earliest failure.",
     )
     .reads()
     .gives::<wire::DeadLetterGroups>(200, "The groups, largest first.")
@@ -44,7 +44,7 @@ pub(crate) fn group_of(text: &str) -> Result<u64, String> {
         .filter(|group| group_name(*group) == text)
         .ok_or_else(|| {
             format!(
-                "{text:?} is not the name of a group: 16 digits, as dead-letters/groups shows them"
+                "{text:?} is not a valid group name; use the 16 digits that dead-letters/groups returns"
             )
         })
 }

@@ -55,7 +55,7 @@ pub(super) async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .map(|n| issues.count(&root.key("catch_up_max"), n, &limits::RESUME_CATCH_UP));
     let asked = body.catch_up.unwrap_or_default();
     if max.is_some() && asked != wire::CatchUp::All {
-        let detail = "belongs to \"catch_up\": \"all\"";
+        let detail = "is valid only with \"catch_up\": \"all\"";
         issues.add(&root.key("catch_up_max"), "invalid", detail);
     }
     let catch_up = match asked {
@@ -118,7 +118,7 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     let now = api.leader.now().shown();
     if to > now {
         let detail =
-            format!("is in the future: it is {now} now, and the schedule itself runs what comes");
+            format!("is in the future: it is {now} now, and a backfill covers only past times");
         issues.add(&root.key("to"), "in_the_future", detail);
     }
     if from >= to {

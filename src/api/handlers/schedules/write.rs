@@ -121,7 +121,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let mut issues = Issues::default();
     let root = At::Root;
     if body.revision.is_some() {
-        let detail = "what is created has none yet; use PUT to change what exists";
+        let detail = "a new schedule has no revision yet; use PUT to change an existing schedule";
         issues.add(&root.key("revision"), "invalid", detail);
     }
     if let Some(id) = &body.schedule_id {
