@@ -174,7 +174,7 @@ const TOP: &[Key] = &[
             "disk_reserve",
             &[
                 "The leader rejects new work with 507 when its disk has less free space than this. Existing",
-                "jobs can still finish and be deleted. Default: a third of the disk, at most 2GiB.",
+                "jobs can still finish and be deleted. Default: half of the disk, at most 2GiB.",
             ],
         )
     },

@@ -69,14 +69,14 @@ fn fit_to(config: &mut ServeConfig, disk: u64) {
             *value = default.min(most.max(FILE_BYTES_MIN));
         }
     }
-    // A small disk gets a larger share than its own files need: a completed execution's payload is copied into history before
-    // a compaction frees the first copy.
+    // A small disk keeps half, more than its own files need: a finished execution's payload is copied into history before a
+    // compaction frees the first copy.
     let buffer = store.write_buffer_bytes;
     let full_size = burst(
         width::to_u64(RocksMemory::FILE_BYTES),
         buffer.max(usual.store.write_buffer_bytes),
     );
-    config.disk_reserve.get_or_insert(full_size.min(disk / 3));
+    config.disk_reserve.get_or_insert(full_size.min(disk / 2));
 }
 
 /// What one compaction, two flushes of the state and the Raft log may write at the same time.
@@ -135,7 +135,7 @@ mod tests {
             fit_to(&mut config, disk);
             let needed = burst(file_bytes_on(disk), config.store.write_buffer_bytes);
             let reserve = config.disk_reserve.expect("filled in");
-            assert!((needed..=disk / 3).contains(&reserve), "{disk}: {reserve}");
+            assert!((needed..=disk / 2).contains(&reserve), "{disk}: {reserve}");
             let log = config.snapshot.log_bytes + config.snapshot.log_tail_bytes;
             assert!(log <= disk / 10, "{disk}: {log}");
         }

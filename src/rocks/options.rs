@@ -178,6 +178,11 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
             options.set_bottommost_compression_type(DBCompressionType::Zstd);
             // Its keys are found nearly always: a filter of the last level would be pure cost.
             options.set_optimize_filters_for_hits(true);
+            // A delete is tiny and the payload behind it is not, so the size of a level does not show how much a compaction
+            // would free. A small disk cannot wait for that space.
+            if memory.file_bytes < RocksMemory::FILE_BYTES {
+                options.add_compact_on_deletion_collector_factory(128, 64, 0.25);
+            }
         }
         // A file in which half of the entries are deletes is compacted soon: scans that start at a
         // watermark do not walk them, but they hold space and the keys that they delete.
