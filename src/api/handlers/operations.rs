@@ -53,7 +53,7 @@ pub fn routes() -> Vec<Route> {
             .reads()
             .narrows()
             .lists()
-            .param("tenant", "string", "Only events of this tenant.")
+            .param("tenant", "string", "Only operations of this tenant.")
             .gives_page::<wire::Operation>("A page.")
             .refuses(&[Code::InvalidCursor]),
         Route::new("GET", "/v1/operations/{operation}", "getOperation", handler!(get))
