@@ -15,6 +15,8 @@ use rocksdb::{
 use punctual_store::{Family, KeyRange};
 
 const MIB: usize = 1 << 20;
+/// Table files up to this size mean a disk of at most 1 GiB.
+const TINY_FILE_BYTES: usize = 8 * MIB;
 
 /// Memory shared by everything that one process opens in RocksDB, and the files that one instance may keep open.
 ///
@@ -175,7 +177,10 @@ fn of_family(family: Family, memory: &RocksMemory) -> Options {
             options.set_memtable_prefix_bloom_ratio(1.0 / 128.0);
         }
         Use::Archive => {
-            options.set_bottommost_compression_type(DBCompressionType::Zstd);
+            // With one compression, files move down without being rewritten. A tiny disk has no space for the second copy.
+            if memory.file_bytes > TINY_FILE_BYTES {
+                options.set_bottommost_compression_type(DBCompressionType::Zstd);
+            }
             // Its keys are found nearly always: a filter of the last level would be pure cost.
             options.set_optimize_filters_for_hits(true);
             // A delete is tiny and the payload behind it is not, so the size of a level does not show how much a compaction
