@@ -114,6 +114,9 @@ fn set_keeps_other_settings_and_put_prints_what_it_resets() {
                 .contains("max_leased: 2 → 3")
         );
     }
+    node.ok("calendar put bank --description holidays");
+    let dry = node.ok("calendar put bank --dry-run");
+    assert!(dry.contains("description: holidays → "), "{dry}");
     node.ok("circuit-breaker put queue pay --max-failed 80");
     assert!(
         node.ok("brake put queue pay --dry-run")

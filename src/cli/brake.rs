@@ -16,16 +16,16 @@ use punctual_wire::Brake;
 /// Verbs of `brake`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Set one; what is not named becomes the default.
+    /// Create or replace a circuit breaker. Omitted settings return to their defaults.
     #[command(after_help = "\
 Examples:
   punctual brake put queue mail
   punctual brake put kind charge --max-failed 80 --probe-every 30s
   punctual brake put key db --mode off")]
     Put(Box<Put>),
-    /// Show one, and how much it lets through.
+    /// Show a circuit breaker's state and the rate that it allows.
     Get(Which),
-    /// Show all that are not off.
+    /// List the circuit breakers that are not turned off.
     List(PageArgs),
 }
 
@@ -38,10 +38,10 @@ enum Scope {
 
 #[derive(Debug, Args)]
 pub(super) struct Which {
-    /// What it watches.
+    /// Type of object that the circuit breaker watches.
     #[arg(value_enum)]
     scope: Scope,
-    /// The queue, kind or concurrency key.
+    /// Name of the queue, kind or concurrency key.
     name: String,
 }
 
@@ -67,24 +67,24 @@ impl Which {
 pub(super) struct Put {
     #[command(flatten)]
     which: Which,
-    /// automatic (default), manual (engaged until you change it) or off.
+    /// automatic (default), manual (holds jobs back until you change the mode) or off.
     #[arg(long)]
     mode: Option<String>,
-    /// Engage when more of the latest attempts have failed.
+    /// Hold jobs back when more than this percentage of recent attempts failed.
     #[arg(long, value_name = "PERCENT")]
     max_failed: Option<u32>,
-    /// How many of the latest attempts count.
+    /// Number of recent attempts to consider.
     #[arg(long, value_name = "N")]
     window: Option<u32>,
-    /// Time between two probes.
+    /// Interval between probe jobs while jobs are held back.
     #[arg(long, value_name = "DURATION")]
     probe_every: Option<String>,
-    /// Shortest time from the first good probe to full speed.
+    /// Minimum time from the first successful probe to full speed.
     #[arg(long, value_name = "DURATION")]
     ramp: Option<String>,
     #[command(flatten)]
     notify: NotifyArgs,
-    /// Show what would happen; change nothing.
+    /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
 }

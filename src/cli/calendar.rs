@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 
 use super::body::{self, Body};
+use super::changes;
 use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
@@ -14,7 +15,7 @@ use crate::import::holidays;
 use punctual_base::rt::SystemClock;
 use punctual_base::text;
 use punctual_base::time::Clock;
-use punctual_client::{Client, Error};
+use punctual_client::{Answer, Client, Error};
 use punctual_wire::{Calendar, Move, Moves, Schedule};
 
 /// Verbs of `calendar`.
@@ -198,18 +199,30 @@ async fn put(
     body.set("description", days.description.or(base.description));
     body.set("revision", base.revision);
     let (name, body) = (&days.calendar, &body);
+    let before = match output.is_json() {
+        true => None,
+        false => client.get_calendar(name).await.ok(),
+    };
+    let show = &|after: &Answer<Calendar>| {
+        const READ_ONLY: &[&str] = &["calendar", "generation", "revision", "status"];
+        changes::headline(after.outcome.as_deref(), name, days.dry_run, output);
+        let before = before.as_ref().map_or("{}", |read| &read.text);
+        changes::show(before, &after.text, READ_ONLY, output);
+    };
     if days.dry_run {
         let fetch = |cursor: Option<String>| async move {
             let answer = client
                 .put_calendar(name, body, true, cursor.as_deref())
                 .await?;
+            if cursor.is_none() && !output.is_json() {
+                show(&answer);
+            }
             Ok(answer.value.status.and_then(|status| status.moves))
         };
         return show_moves(fetch, output).await;
     }
     let answer = client.put_calendar(name, body, false, None).await?;
-    let outcome = answer.outcome.as_deref().unwrap_or("stored");
-    output.answer(&answer, |_| output.line(&format!("{outcome} {name}")));
+    output.answer(&answer, |_| show(&answer));
     Ok(())
 }
 

@@ -32,71 +32,71 @@ pub(super) const WAIT: &str = "5m";
 /// Verbs of `execution`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Submit work, for now or for later.
+    /// Submit a one-off job to run now or later.
     Submit(Box<Submit>),
-    /// Show many, in order of creation.
+    /// List executions: open ones first, then finished ones.
     List(Box<list::List>),
-    /// Show one with its attempts.
+    /// Show an execution and its attempts.
     Get {
-        /// Its id.
+        /// Execution id.
         execution: String,
-        /// Wait until it is final, at most for this long.
+        /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
         #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
               default_missing_value = WAIT, value_parser = span)]
         wait: Option<Duration>,
     },
-    /// Count dead letters by what went wrong.
+    /// Count dead letters (permanently failed executions), grouped by error.
     DeadLetters,
-    /// What it waits for, gate by gate.
+    /// Explain why an execution has not started.
     Explain {
-        /// Its id.
+        /// Execution id.
         execution: String,
     },
-    /// Cancel one.
+    /// Cancel an execution.
     Cancel {
-        /// Its id.
+        /// Execution id.
         execution: String,
-        /// End the lease of a running one at once, instead of asking its worker.
+        /// If it is running, revoke the lease immediately instead of asking the worker to stop.
         #[arg(long)]
         now: bool,
-        /// Why.
+        /// Reason, recorded in the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Run a dead letter again, with the same payload and settings.
+    /// Run a dead letter again with the same payload and settings.
     Replay {
-        /// Its id.
+        /// Execution id.
         execution: String,
-        /// Once more, although it was replayed; and without waiting for a dependency that failed.
+        /// Replay even if it was already replayed, and ignore a failed dependency.
         #[arg(long)]
         force: bool,
-        /// Why.
+        /// Reason, recorded in the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Run again now: dead letters, and what backs off or waits.
+    /// Run dead letters again, or start delayed and backing-off executions now.
     Retry(Box<retry::Retry>),
-    /// Move its due time, or its next attempt.
+    /// Change when an execution or its next attempt is due.
     #[command(group = clap::ArgGroup::new("when").required(true))]
     Reschedule {
-        /// Its id.
+        /// Execution id.
         execution: String,
-        /// Run at this instant.
+        /// Run at this timestamp.
         #[arg(long, value_name = "TIME", group = "when")]
         due_at: Option<Instant>,
-        /// Run after this much time.
+        /// Run after this delay, such as 10m.
         #[arg(long, value_name = "DURATION", group = "when")]
         delay: Option<Span>,
-        /// Why.
+        /// Reason, recorded in the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Delete dead letters for good.
+    /// Delete dead letters permanently.
     Discard {
-        /// Their ids.
+        /// Execution ids.
         #[arg(required = true, value_name = "EXECUTION")]
         executions: Vec<String>,
-        /// Why.
+        /// Reason, recorded in the audit log.
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
     },
@@ -110,13 +110,13 @@ Examples:
   punctual execution submit --kind report --queue reports --delay 2h --unique-key monthly
   punctual execution submit --post https://example.com/hook --body '{\"a\": 1}' --wait")]
 pub(super) struct Submit {
-    /// Handler that a worker must have.
+    /// Job kind, which selects the worker's handler.
     #[arg(long, required_unless_present_any = ["file", "post", "get", "call"])]
     kind: Option<String>,
-    /// The execution as JSON; `-` is standard input. Flags override it.
+    /// Read the execution from a JSON file. `-` is standard input. Flags override the file.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// The line in which it waits for a worker.
+    /// Queue to submit to.
     #[arg(long)]
     queue: Option<String>,
     #[command(flatten)]
@@ -125,34 +125,35 @@ pub(super) struct Submit {
     http: HttpArgs,
     #[command(flatten)]
     notify: NotifyArgs,
-    /// Its id, unique in the tenant (default: minted).
+    /// Execution id, unique within the tenant (default: generated).
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Run after this much time.
+    /// Run after this delay, such as 10m.
     #[arg(long, value_name = "DURATION", conflicts_with = "due_at")]
     delay: Option<String>,
-    /// Run at this instant.
+    /// Run at this timestamp.
     #[arg(long, value_name = "TIME")]
     due_at: Option<String>,
-    /// Run after this execution has ended; may be given several times.
+    /// Run after this execution has finished. Repeatable.
     #[arg(long, value_name = "EXECUTION")]
     after: Vec<String>,
-    /// How they must end: succeeded (default), failed or ended.
+    /// Required outcome of the --after executions: succeeded (default), failed or ended.
     #[arg(long, value_name = "END")]
     run_if: Option<String>,
-    /// If they end differently: cancel (default) or dead_letter.
+    /// What to do if their outcome differs: cancel (default) or dead_letter.
     #[arg(long, value_name = "POLICY")]
     otherwise: Option<String>,
-    /// 0 to 9, 9 is highest.
+    /// Priority from 0 (lowest) to 9 (highest).
     #[arg(long, value_name = "N")]
     priority: Option<u8>,
-    /// Attempts in all.
+    /// Maximum number of attempts, including the first.
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
-    /// Only one open execution may hold this key.
+    /// Allow only one open execution with this key.
     #[arg(long, value_name = "KEY")]
     unique_key: Option<String>,
-    /// If one does: reject (default), return_existing, replace, or buffer_one to run once more after it.
+    /// What to do if the unique key is taken: reject (default), return_existing, replace, or buffer_one to run once more
+    /// afterwards.
     #[arg(long, value_name = "WHAT")]
     on_conflict: Option<String>,
     /// Replace the execution with this unique key that has not started. If one is running, this one runs after it.
@@ -160,14 +161,14 @@ pub(super) struct Submit {
     keep_latest: bool,
     #[command(flatten)]
     placement: PlacementArgs,
-    /// A label, name=value; may be given several times.
+    /// Add a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// Wait until it is final, at most for this long; exit 0 only when it succeeded.
+    /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
           default_missing_value = WAIT, value_parser = span)]
     wait: Option<Duration>,
-    /// Show what would happen; change nothing.
+    /// Show what would change without changing it.
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
 }
@@ -248,8 +249,8 @@ async fn cancel(
     output.answer(&answer, |r| {
         let what = match r.outcome {
             Cancelled::Cancelled => "is cancelled",
-            Cancelled::Requested => "is running; its worker will be told",
-            Cancelled::AlreadyFinal => "was final already",
+            Cancelled::Requested => "is running; its worker will be asked to stop",
+            Cancelled::AlreadyFinal => "had already finished",
         };
         output.line(&format!("{execution} {what} ({})", r.state.as_str()));
     });
@@ -264,7 +265,7 @@ pub(super) async fn replay(
 ) -> Result<Code, Failure> {
     let answer = client.replay_execution(execution, body).await?;
     let what = match answer.outcome.as_deref() {
-        Some("existing") => "was replayed already as",
+        Some("existing") => "was already replayed as",
         _ => "runs again as",
     };
     output.answer(&answer, |e| {
@@ -302,7 +303,7 @@ async fn discard(
         for item in items {
             let what = match &item.result.problem {
                 None => "discarded".to_owned(),
-                Some(problem) => format!("refused: {} ({})", problem.detail, problem.code),
+                Some(problem) => format!("rejected: {} ({})", problem.detail, problem.code),
             };
             output.line(&format!("{}  {what}", item.execution_id));
         }

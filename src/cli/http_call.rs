@@ -12,31 +12,31 @@ use super::output::Output;
 use punctual_client::Answer;
 use punctual_wire::{HttpCall, Json, Span};
 
-const HEADING: &str = "HTTP call instead of a worker's own work";
+const HEADING: &str = "HTTP job";
 
 /// A call on the command line.
 #[derive(Debug, Args)]
 pub(super) struct HttpArgs {
-    /// Call this URL with POST.
+    /// Send a POST request to this URL.
     #[arg(long, value_name = "URL", group = "target", conflicts_with_all = ["kind", "payload", "payload_file"], help_heading = HEADING)]
     post: Option<String>,
-    /// Call this URL with GET.
+    /// Send a GET request to this URL.
     #[arg(long, value_name = "URL", group = "target", conflicts_with_all = ["kind", "payload", "payload_file"], help_heading = HEADING)]
     get: Option<String>,
-    /// Call this URL with another method.
+    /// Send a request with another method to this URL.
     #[arg(long, num_args = 2, value_names = ["METHOD", "URL"], group = "target", conflicts_with_all = ["kind", "payload", "payload_file"], help_heading = HEADING)]
     call: Vec<String>,
     /// The request body: JSON, or any text. ${NAME} is replaced by the secret of that name, as in the URL and headers.
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     body: Option<String>,
-    /// A header, such as 'authorization: Bearer ${api_key}', which names a secret; may be given several times.
+    /// Request header. In 'authorization: Bearer ${api_key}', ${api_key} names a secret. Repeatable.
     #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header, conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     headers: Vec<(String, String)>,
     /// Sign the request (Standard Webhooks) with the secret of this name. A value that starts with whsec_ is decoded as Base64;
     /// any other is used as raw bytes.
     #[arg(long, value_name = "SECRET", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     sign: Option<String>,
-    /// Longest time until the answer is there (default: 30s).
+    /// Response timeout (default: 30s).
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["payload", "payload_file"], help_heading = HEADING)]
     answer_within: Option<Span>,
 }
@@ -47,7 +47,7 @@ impl HttpArgs {
         let call = self.read();
         match call.url.is_none() && call != HttpCall::default() {
             true => Err(Failure::usage(
-                "what is called? name it with --post URL, --get URL or --call METHOD URL",
+                "the HTTP job has no URL; add --post URL, --get URL or --call METHOD URL",
             )),
             false => Ok(()),
         }

@@ -414,7 +414,7 @@ fn show(o: &Operation, output: &Output) {
                 String::new()
             },
         ),
-        ("begun", format!("{} by {}", o.created_at, o.created_by)),
+        ("started", format!("{} by {}", o.created_at, o.created_by)),
         ("ended", shown(o.ended_at)),
         ("reason", o.reason.clone().unwrap_or_default()),
     ]);

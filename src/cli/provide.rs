@@ -15,13 +15,14 @@ use punctual_client::worker;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Carry out steps and scans at pg_cron, in /etc/cron.d or over HTTP. See docs/reference/providers.md.
+    /// Run the worker that changes and scans jobs in pg_cron, /etc/cron.d or an HTTP service. See
+    /// docs/reference/providers.md.
     Run {
-        /// TOML with one table for each provider.
+        /// TOML file with one table per provider.
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
-    /// Check that a provider of your own keeps the contract; needs no server.
+    /// Run conformance tests against your own provider. Needs no server.
     Test(Test),
     #[command(flatten)]
     Operate(super::control::providers::Providers),

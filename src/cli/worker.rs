@@ -26,14 +26,14 @@ use punctual_client::worker::{self, Handler, Outcome, Settings, Shutdown, Summar
 #[command(after_help = "\
 The payload is the command's standard input; PUNCTUAL_EXECUTION_ID, _ATTEMPT, _FENCING_TOKEN, _NOMINAL_AT,
 _DUE_AT, _DEADLINE_AT, _QUEUE, _KIND, _TENANT and _SCHEDULE_ID are in its environment.
-Exit 0: succeeded. 75: give it back, try later. 65: failed for good. Anything else, or a signal: failed.
+Exit code 0 means success, 75 requeues the job for later, and 65 fails it permanently. Any other code, or a signal, fails the attempt.
 With --run-payload-commands every code but 0 is a failure, as under cron.
-SIGTERM or SIGINT: claim no more, finish, sign off. A second one: stop the commands too.")]
+On SIGTERM or SIGINT the worker finishes its current jobs and exits. A second signal also stops the running commands.")]
 pub(super) struct Run {
-    /// A queue to serve; several in order of preference. '*' alone: every queue.
+    /// Queue to take jobs from. Repeat it in order of preference, or give '*' alone for all queues.
     #[arg(long = "queue", short, required = true, value_name = "QUEUE")]
     queues: Vec<String>,
-    /// Commands at a time (default: 1; with --run-payload-commands 100, because under cron none waits for another).
+    /// Number of commands to run at once (default: 1, or 100 with --run-payload-commands to match cron).
     #[arg(
         long,
         default_value_t = 1,
@@ -42,71 +42,71 @@ pub(super) struct Run {
     )]
     #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     slots: u32,
-    /// Length of a lease; renewed every third of it.
+    /// Lease duration. The worker renews the lease after each third of it.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     lease: Duration,
-    /// Only executions of this kind; may be given several times (default: all).
+    /// Take only jobs of this kind (default: all kinds). Repeatable.
     #[arg(long = "kind", value_name = "KIND")]
     kinds: Vec<String>,
-    /// A label shown to `requires`, name=value; may be given several times.
+    /// Worker label, matched against a job's --requires and --prefers. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// Name of this worker, unique per process start (default: host, process id and random letters).
+    /// Worker id, which must be unique for each process start (default: host name, process id and a random suffix).
     #[arg(long, value_name = "ID")]
     worker_id: Option<String>,
-    /// Give CMD to /bin/sh as one text, instead of running it as a program with arguments.
+    /// Run CMD with /bin/sh instead of as a program with arguments.
     #[arg(long, requires = "command")]
     shell: bool,
-    /// Run what each payload says, as `import crontab` writes it and as cron would: in the user's home, with cron's
-    /// environment. Whoever may submit to the queue may then run anything as this user; a worker of root becomes the
-    /// user that the payload names.
+    /// Run the command in each job's payload, as written by `import crontab`, in the user's home directory and with cron's
+    /// environment. Anyone who can submit to the queue can then run any command as this user. A worker running as root
+    /// switches to the user named in the payload.
     #[arg(long, conflicts_with_all = ["command", "shell"])]
     run_payload_commands: bool,
-    /// Run commands that were written for another user as this one.
+    /// Run commands as the current user, even if the payload names another user.
     #[arg(long, requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     ignore_payload_user: bool,
-    /// Run only commands that name one of these users, such as ann,www-data; '*': any, but none that names no user.
+    /// Run only commands for these users, such as ann,www-data. '*' allows any named user.
     #[arg(long, value_delimiter = ',', requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     users: Vec<String>,
-    /// Mail what a command writes to its MAILTO, else to its user, with this program: /usr/sbin/sendmail, or one like it.
+    /// Mail each command's output to its MAILTO or its user with this program, such as /usr/sbin/sendmail.
     #[arg(long, value_parser = mail_program, value_name = "PROGRAM")]
     #[arg(requires = "run_payload_commands", conflicts_with_all = ["command", "http"])]
     mail_with: Option<String>,
-    /// Make the HTTP calls that `--post` and `--get` of `schedule put` ask for. See docs/reference/workers.md.
+    /// Run HTTP jobs, as created with `--post` and `--get`. See docs/reference/workers.md.
     #[arg(long, conflicts_with_all = ["command", "shell", "run_payload_commands", "kinds"])]
     http: bool,
-    /// A host that may be called, such as api.example.com or '*.example.com'; may be given several times (default: any, for the
-    /// tenant default alone).
+    /// Host that HTTP jobs may contact, such as api.example.com or '*.example.com' (default: any host, for the tenant
+    /// `default` only). Repeatable.
     #[arg(long = "allow", requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "HOST")]
     allowed: Vec<String>,
-    /// Call addresses on the internet only, not this machine and private networks.
+    /// Allow only public addresses, not loopback or private networks.
     #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"])]
     public_only: bool,
-    /// Directory of secrets that calls may name: each file is one, and its name is the secret's.
+    /// Directory of secrets for HTTP jobs. Each file is one secret, named after the file.
     #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "DIR")]
     secrets: Option<PathBuf>,
     /// Send HTTP jobs through this forward proxy, such as "$HTTPS_PROXY". The target's address is still checked.
     #[arg(long, requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "URL")]
     proxy: Option<String>,
-    /// A host that bypasses the proxy, such as api.internal or '*.svc.cluster.local'; may be given several times.
+    /// A host that bypasses the proxy, such as api.internal or '*.svc.cluster.local'. Repeatable.
     #[arg(long, requires = "proxy", conflicts_with_all = ["command", "run_payload_commands"], value_name = "HOST")]
     no_proxy: Vec<String>,
-    /// Delay after exit 75.
+    /// Delay before retrying a command that exited with 75.
     #[arg(long, default_value = "30s", value_parser = span, value_name = "DURATION")]
     retry_later: Duration,
-    /// Time between TERM and KILL after a cancel.
+    /// Time between SIGTERM and SIGKILL when a job is cancelled.
     #[arg(long, default_value = "10s", value_parser = span, value_name = "DURATION")]
     kill_after: Duration,
-    /// When draining, stop commands that have not ended after this (default: let them finish).
+    /// When draining, stop commands that are still running after this duration (default: wait for them).
     #[arg(long, value_parser = span, value_name = "DURATION")]
     drain_timeout: Option<Duration>,
-    /// Pass the commands' output on, beside keeping its end.
+    /// Also copy each command's output to the worker's own output.
     #[arg(long)]
     pass_output: bool,
-    /// Say nothing about each command.
+    /// Do not log a line for each command.
     #[arg(long)]
     quiet: bool,
-    /// The program and its arguments.
+    /// Program to run, and its arguments.
     #[arg(
         last = true,
         value_name = "CMD",
@@ -121,7 +121,7 @@ fn mail_program(text: &str) -> Result<String, &'static str> {
     let is_there = program.is_absolute() && program.is_file();
     is_there
         .then(|| text.to_owned())
-        .ok_or("give the whole path of a program that is there, such as /usr/sbin/sendmail")
+        .ok_or("give the absolute path of an existing program, such as /usr/sbin/sendmail")
 }
 
 /// This program again. Linux's link leads to it also after an upgrade has replaced its file.
@@ -293,7 +293,7 @@ pub(super) fn on_signals(
             }
             let what = if n == 0 {
                 shutdown.drain();
-                "draining: finishing what is held; a second signal stops it"
+                "draining: finishing the current jobs; a second signal stops them"
             } else {
                 shutdown.stop();
                 "stopping"

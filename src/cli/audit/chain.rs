@@ -62,7 +62,7 @@ impl Report {
         self.records += item.records.len();
         if let Some(number) = item.link {
             if self.head.is_some() && self.head != item.previous {
-                problem.get_or_insert(format!("link {number} does not follow the one before it"));
+                problem.get_or_insert(format!("link {number} does not follow the previous link"));
             } else if item.hash.is_none() || hash_of(item) != item.hash {
                 problem.get_or_insert(format!("link {number} does not match its hash"));
             }
@@ -110,11 +110,13 @@ impl Report {
             .zip(self.chained_from)
             .filter(|(last, from)| last >= from)
         {
-            self.problem(format!("log index {index}: a record is in no link"));
+            self.problem(format!(
+                "log index {index}: a record is missing from the hash chain"
+            ));
         }
         if let Some(hash) = self.expected.take() {
             self.problem(format!(
-                "no link has the hash {hash}: the chain was rewritten, cut, or pruned since"
+                "no link has the hash {hash}: the chain has been rewritten, truncated or pruned"
             ));
         }
         let is_intact = self.problems.is_empty();
@@ -130,7 +132,7 @@ impl Report {
         ));
         if self.unchained > 0 {
             output.line(&format!(
-                "  {} records are older than the chain, and not protected",
+                "  {} records are older than the hash chain and are not protected by it",
                 self.unchained
             ));
         }

@@ -27,21 +27,21 @@ use punctual_wire::{
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Move {
-    /// A YAML file with the manifest of one managed schedule. Only the comments at its top are kept.
+    /// YAML file with the manifest of one managed schedule. Only the comments at the top of the file are kept.
     file: PathBuf,
-    /// Where it is to run; `native` is this scheduler.
+    /// Provider to move to. `native` is Punctual itself.
     #[arg(long, value_name = "PROVIDER")]
     to: String,
-    /// Its queue in this scheduler [default: the name of its present provider].
+    /// Queue to use in Punctual [default: the name of the current provider].
     #[arg(long)]
     queue: Option<String>,
-    /// From pg_cron: how psql reaches the database. Leave passwords in ~/.pgpass [default: service=PROVIDER].
+    /// Connection string for psql when moving from pg_cron. Keep passwords in ~/.pgpass [default: service=PROVIDER].
     #[arg(long, value_name = "CONNINFO")]
     database: Option<String>,
-    /// Only show what would change.
+    /// Show what would change without changing it.
     #[arg(long)]
     dry_run: bool,
-    /// Rewrite the file and apply nothing, for a pull request.
+    /// Rewrite the file without applying it, for example for a pull request.
     #[arg(long, conflicts_with = "dry_run")]
     edit_only: bool,
     #[command(flatten)]
@@ -144,7 +144,7 @@ impl Move {
                     .clone()
                     .unwrap_or_else(|| format!("service={from}"));
                 output.note(&format!(
-                    "its worker must be able to run: psql -d '{database}'"
+                    "the worker must be able to run: psql -d '{database}'"
                 ));
                 of_pg_cron(&job, &zone, queue, &database)
             }
@@ -156,7 +156,7 @@ impl Move {
             }
         };
         output.note(&format!(
-            "its runs will wait for: punctual worker --queue {queue} --run-payload-commands"
+            "the schedule now needs a worker: punctual worker --queue {queue} --run-payload-commands"
         ));
         Ok(Manifest {
             spec: Json::from_stored(spec.to_string().as_bytes()),
@@ -194,7 +194,7 @@ impl Move {
             },
         ] = manifests.as_slice()
         else {
-            return Err(self.by_hand("this is no YAML file with exactly one schedule"));
+            return Err(self.by_hand("this is not a YAML file with exactly one schedule"));
         };
         let row = client
             .get_resource(&format!("Schedule/{}", old.name))
