@@ -205,7 +205,7 @@ fn replace(
     mut status: ScheduleStatus,
     kept: &[Step],
 ) -> Verdict {
-    let queue = context.ensure_queue(&command.queue, Some(tenant));
+    let queue = context.ensure_queue(&command.queue, Some(former.tenant));
     let schedule = Schedule {
         tenant: former.tenant,
         id: former.id.clone(),
