@@ -90,7 +90,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_level_waits_for_every_member_and_never_falls() {
         let cluster = Cluster::new(1, 1);
-        cluster.others_read(&[READS, READS - 1]);
+        cluster.others_read(&[READS, record::FIRST_LEVEL]);
         cluster.elect(0);
         cluster.leader().await;
         let level = || cluster.replica().resident().cluster.level();
@@ -115,7 +115,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_a_member_cannot_read_is_turned_away_and_not_written() {
         let cluster = Cluster::new(1, 1);
-        cluster.others_read(&[READS - 1]);
+        cluster.others_read(&[record::FIRST_LEVEL]);
         cluster.elect(0);
         let leader = cluster.leader().await;
         let newer = || {
