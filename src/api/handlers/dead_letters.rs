@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::operations;
 use crate::Api;
+use crate::access::Right;
 use crate::actions::{Done, unexpected};
 use crate::call::Call;
 use crate::convert::execution_name;
@@ -46,6 +47,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit))
             .says("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's stats show it.")
             .writes()
+            .needs(Right::Operate)
             .takes::<wire::DeadLetterLimit>()
             .gives::<wire::DeadLetterLimit>(200, "Updated or unchanged; `X-Outcome` says which.")
             .refuses(&[Code::QueueNotFound]),

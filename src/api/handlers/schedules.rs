@@ -106,18 +106,22 @@ fn puts() -> Vec<Route> {
         .takes::<wire::ScheduleBatch>()
         .gives::<wire::ScheduleBatchResult>(200, "A result for each item, in order.")
         .refuses(&[Code::TenantNotFound]),
-        Route::new("DELETE", ITEM, "deleteSchedule", handler!(act::delete))
-            .says("schedules", "Deletes a schedule; its open executions stay unless `cancel_open` is given.")
-            .writes()
-            .param(
-                "cancel_open",
-                "string",
-                "Also cancels the schedule's open executions. `request` asks the workers of running ones to stop; `now` ends their leases.",
-            )
-            .conditional()
-            .gives_bare(204, "Deleted.", "")
-            .refuses(GONE),
+        delete(),
     ]
+}
+
+fn delete() -> Route {
+    Route::new("DELETE", ITEM, "deleteSchedule", handler!(act::delete))
+        .says("schedules", "Deletes a schedule; its open executions stay unless `cancel_open` is given.")
+        .writes()
+        .param(
+            "cancel_open",
+            "string",
+            "Also cancels the schedule's open executions. `request` asks the workers of running ones to stop; `now` ends their leases.",
+        )
+        .conditional()
+        .gives_bare(204, "Deleted.", "")
+        .refuses(GONE)
 }
 
 fn actions() -> Vec<Route> {

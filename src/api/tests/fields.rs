@@ -383,7 +383,7 @@ async fn the_words_of_a_parameter_are_those_that_the_server_takes() {
                 continue;
             };
             let target = target(route.pattern);
-            let body = if route.method == "GET" { "" } else { rule };
+            let body = if route.body.is_some() { rule } else { "" };
             for word in *words {
                 let answer = node
                     .ask(route.method, &format!("{target}?{name}={word}"), body)
