@@ -412,7 +412,7 @@ fn dead_letters_run_again_and_go_and_waiting_work_is_moved() {
     let (code, out, err) = punctual(&server.url, &["execution", "discard", "d", "w"]);
     assert_eq!(code, 1, "{err}");
     assert!(
-        out.contains("d  discarded") && out.contains("w  refused: it is ready"),
+        out.contains("d  discarded") && out.contains("w  rejected: it is ready"),
         "{out}"
     );
     assert_eq!(
