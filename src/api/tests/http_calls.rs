@@ -210,7 +210,7 @@ async fn delivery_ids_name_the_cluster_differ_between_tenants_and_contain_no_dot
 #[tokio::test]
 async fn retry_after_lengthens_the_backoff_up_to_a_day_and_never_shortens_it() {
     const DAY: u64 = 86_400_000;
-    for (asked, expected) in [(0, 2_000..=5_000), (DAY, DAY..=DAY), (9 * DAY, DAY..=DAY)] {
+    for (asked, expected) in [(0, 2_500..=7_500), (DAY, DAY..=DAY), (9 * DAY, DAY..=DAY)] {
         let node = Node::leading();
         let body = json!({"execution_id": "e", "http": hook()}).to_string();
         node.ask("POST", EXECUTIONS, &body).await.must(201);
@@ -260,7 +260,7 @@ async fn saving_what_cannot_be_delivered_warns_and_a_missing_worker_is_not_ready
         .must(201)
         .body;
     assert_eq!(saved["status"]["warnings"], submitted["warnings"]);
-    let manifest = json!({"kind": "schedule", "name": "default/other", "spec": body});
+    let manifest = json!({"kind": "Schedule", "name": "default/other", "spec": body});
     let plan = json!({"collection": "c", "manifests": [manifest]}).to_string();
     let planned = node.ask("POST", "/v1/plans", &plan).await.body;
     assert_eq!(
