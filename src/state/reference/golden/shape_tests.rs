@@ -13,7 +13,7 @@ use super::*;
 use punctual_base::record::ADDED;
 use punctual_base::record::testing::{Sampler, decode_fixed};
 use punctual_model::command::control::ControlRefusal;
-use punctual_model::command::outcome::Outcome;
+use punctual_model::command::outcome::{Outcome, Quota, Refusal};
 use punctual_model::control::PlanStatus;
 
 const RELEASED_SHAPES: &str = "shapes.txt";
@@ -29,7 +29,7 @@ fn present() -> Vec<String> {
     }
     for _ in 0..VALUES_SEEN {
         // These lie too deep in an outcome for all their variants to be met there.
-        let _: (ControlRefusal, PlanStatus) = sampler.value().expect("a value");
+        let _: (ControlRefusal, PlanStatus, Quota, Refusal) = sampler.value().expect("a value");
         for (kind, ..) in KINDS {
             with_stored!(*kind, Row => {
                 let _: Row = sampler.value().expect("a value");
