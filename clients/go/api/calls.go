@@ -16,10 +16,10 @@ type Activity struct {
 	// When the span began.
 	From *time.Time `json:"from"`
 
-	// Half of those started were at most so late; rounded up by less than an eighth.
+	// Median lateness of the executions that started, rounded up by less than an eighth.
 	LatenessP50MS int64 `json:"lateness_p50_ms"`
 
-	// The same for 99 of 100.
+	// The 99th percentile of lateness, rounded in the same way.
 	LatenessP99MS int64 `json:"lateness_p99_ms"`
 
 	// Occurrences that did not run.
@@ -28,11 +28,11 @@ type Activity struct {
 	// Executions that got their first lease.
 	Started int64 `json:"started"`
 
-	// Executions that ended well.
+	// Executions that succeeded.
 	Succeeded int64 `json:"succeeded"`
 }
 
-// AddMember: Body of `POST /v1/cluster/members`: an empty node joins.
+// AddMember: Request body of `POST /v1/cluster/members`: an empty node joins.
 type AddMember struct {
 	// Base URL of its API, such as `http://10.0.0.4:7070`.
 	API string `json:"api"`
@@ -47,14 +47,14 @@ type AddMember struct {
 	Voter *bool `json:"voter,omitempty"`
 }
 
-// AdvanceClock: Body of `POST /v1/dev/clock:advance`.
+// AdvanceClock: Request body of `POST /v1/dev/clock:advance`.
 type AdvanceClock struct {
 	// How far to move the clock, at most 400 days. From 1ms to 400d.
 	By Span `json:"by"`
 
-	// `false` (default): at once, which is like an outage of that length. `true`: from one due time to the next, as
-	// time passes; at each the clock stands still until no worker has anything left to do. Workers that are silent for
-	// the length of a lease, in real time, are not waited for; one call waits 50 s at most.
+	// With `false` (default), the clock jumps, like an outage of that length. With `true`, it steps from one due time
+	// to the next and waits at each until all workers are idle. It does not wait for a worker that has been silent for
+	// a lease duration in real time. One request waits at most 50 s.
 	UntilIdle *bool `json:"until_idle,omitempty"`
 }
 
@@ -63,22 +63,23 @@ type Approvers struct {
 	// The plan's author may be one of them.
 	AllowAuthor *bool `json:"allow_author,omitempty"`
 
-	// How many of them; left out: 1.
+	// Number of approvals required. Default: 1.
 	Count *int64 `json:"count,omitempty"`
 
 	// From 1m to 7d.
 	ExpiresAfter *Span `json:"expires_after,omitempty"`
 
-	// Globs of names of tokens; left out: every operator and admin. A minted token counts as the one that minted it.
+	// Globs that match the approvers' token names. Default: every operator and admin. A derived token counts as its
+	// parent.
 	Group []string `json:"group,omitempty"`
 
 	// Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied.
 	OnlyOverLimits *bool `json:"only_over_limits,omitempty"`
 }
 
-// Attempt: One try under one lease.
+// Attempt: One attempt to run an execution, under one lease.
 type Attempt struct {
-	// Number of the attempt, from 1; a lease that spends none repeats it.
+	// Number of the attempt, from 1. The number repeats after a lease that did not count as an attempt.
 	Attempt int64 `json:"attempt"`
 
 	// Delay before the attempt that follows; `null`: none follows.
@@ -102,10 +103,10 @@ type Attempt struct {
 	// How it ended; `null`: under way.
 	Outcome *AttemptOutcome `json:"outcome"`
 
-	// The error was cut or left out for its size.
+	// Whether the error was truncated or omitted because of its size.
 	Truncated bool `json:"truncated"`
 
-	// Id of the worker that had it.
+	// Id of the worker that held the lease.
 	WorkerID string `json:"worker_id"`
 }
 
@@ -125,13 +126,13 @@ const AttemptOutcomeRevoked AttemptOutcome = "revoked"
 
 // Attribution: Who did something.
 type Attribution struct {
-	// When.
+	// When the action was taken.
 	At time.Time `json:"at"`
 
 	// Name of their token.
 	By string `json:"by"`
 
-	// Why, in their words.
+	// The reason that the user gave.
 	Reason *string `json:"reason"`
 }
 
@@ -149,7 +150,7 @@ type AuditLink struct {
 	// Hash of the link before it.
 	Previous *string `json:"previous"`
 
-	// What the answering node finds wrong here; `null`: nothing.
+	// The integrity problem that the responding node found here; `null` if there is none.
 	Problem *string `json:"problem"`
 
 	// In the order in which they are hashed.
@@ -166,6 +167,9 @@ type AuditRecord struct {
 
 	// When it was done, on the cluster's clock.
 	At time.Time `json:"at"`
+
+	// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
+	Filter *string `json:"filter"`
 
 	// Name of the object.
 	ID string `json:"id"`
@@ -186,31 +190,32 @@ type AuditRecord struct {
 	Tenant *string `json:"tenant"`
 }
 
-// Backfill: Body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`, whether they ran
-// or not.
+// Backfill: Request body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times
+// that already ran run again, unless the request has `skip_succeeded=true`.
 type Backfill struct {
-	// Executions that are made first. It goes on when each of them has been tried.
+	// Number of executions to create first. The backfill continues when each of them has been attempted.
 	Canary *int64 `json:"canary,omitempty"`
 
-	// The first nominal time at the earliest.
+	// Start of the range (inclusive).
 	From time.Time `json:"from"`
 
-	// It pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never.
+	// The backfill pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
 	MaxFailed *int64 `json:"max_failed,omitempty"`
 
-	// Instead of the schedule's overlap policy. With `allow` they run side by side, with any other one after the other.
+	// Overrides the schedule's overlap policy. With `allow` the executions run concurrently, and otherwise one at a
+	// time.
 	Overlap *Overlap `json:"overlap,omitempty"`
 
 	// From 0s to 1d.
 	Ramp *Span `json:"ramp,omitempty"`
 
-	// Most executions created in a second.
+	// Maximum number of executions created in a second.
 	Rate *int64 `json:"rate,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 
-	// All nominal times are before it; not in the future.
+	// End of the range (exclusive). Must not be in the future.
 	To time.Time `json:"to"`
 }
 
@@ -225,8 +230,8 @@ type Backlog struct {
 	// Ready, but held back by a concurrency key.
 	Parked int64 `json:"parked"`
 
-	// Executions that are due and wait for a worker, or for a pause, a rate or a limit of their queue or tenant to let
-	// them go.
+	// Executions that are due and are waiting for a worker, or are blocked by a pause, rate limit or other limit of
+	// their queue or tenant.
 	Ready int64 `json:"ready"`
 
 	// Executions that are due later.
@@ -245,15 +250,16 @@ const BlockedByApproval BlockedBy = "approval"
 const BlockedByPaused BlockedBy = "paused"
 const BlockedByDueTime BlockedBy = "due_time"
 
-// Brake: A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits.
+// Brake: A circuit breaker. While most attempts fail, it lets only single probe attempts through and other
+// executions wait.
 type Brake struct {
-	// It engages when more of the latest attempts than this have failed, in percent.
+	// The circuit breaker engages when more than this percentage of recent attempts failed.
 	MaxFailed *int64 `json:"max_failed,omitempty"`
 
-	// `automatic`: by outcomes; `manual`: engaged until the mode is changed; `off`: there is none.
+	// `automatic`: engages when attempts fail; `manual`: engaged until the mode is changed; `off`: disabled.
 	Mode *BrakeMode `json:"mode,omitempty"`
 
-	// Who is told of `brake_engaged` and `brake_released`.
+	// Notifications for `brake_engaged` and `brake_released`.
 	Notify *Notify `json:"notify,omitempty"`
 
 	// From 1s to 1h.
@@ -265,33 +271,37 @@ type Brake struct {
 	// Set by the server; ignored in requests.
 	Status *BrakeStatus `json:"status,omitempty"`
 
-	// How many of the latest attempts count.
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+	// write, and only if there are any.
+	Warnings []Warning `json:"warnings,omitempty"`
+
+	// Number of recent attempts to evaluate.
 	Window *int64 `json:"window,omitempty"`
 }
 
-// BrakeMode: Who engages and releases a brake.
+// BrakeMode: How a circuit breaker is controlled.
 type BrakeMode string
 
 const BrakeModeAutomatic BrakeMode = "automatic"
 const BrakeModeManual BrakeMode = "manual"
 const BrakeModeOff BrakeMode = "off"
 
-// BrakeState: How much a brake lets through.
+// BrakeState: The state of a circuit breaker.
 type BrakeState string
 
 const BrakeStateReleased BrakeState = "released"
 const BrakeStateEngaged BrakeState = "engaged"
 const BrakeStateOpening BrakeState = "opening"
 
-// BrakeStatus: Where a brake stands.
+// BrakeStatus: The current status of a circuit breaker.
 type BrakeStatus struct {
-	// Failures among the latest attempts; counted anew when it begins to open.
+	// Number of failures among recent attempts. The count restarts when the state becomes `opening`.
 	Failed int64 `json:"failed"`
 
-	// Which one; of a key `tenant/key`.
+	// Name of the object; `tenant/key` for a concurrency key.
 	Name string `json:"name"`
 
-	// Leases that it allows now; `null`: all.
+	// The current rate limit for leases; `null`: no limit.
 	Rate *Rate `json:"rate"`
 
 	// What it watches: `queue`, `kind` or `key`.
@@ -300,7 +310,7 @@ type BrakeStatus struct {
 	// When it last engaged; `null`: it is released.
 	Since *time.Time `json:"since"`
 
-	// How much it lets through.
+	// Whether the circuit breaker is released, engaged or opening.
 	State BrakeState `json:"state"`
 }
 
@@ -341,9 +351,9 @@ type Calendar struct {
 	Status *CalendarStatus `json:"status,omitempty"`
 }
 
-// CalendarStatus: Who uses a calendar, and whether they follow its latest change.
+// CalendarStatus: How many schedules use a calendar, and whether its latest change has reached them all.
 type CalendarStatus struct {
-	// In a dry run: what the change would move.
+	// In a dry run: the schedules whose times would change.
 	Moves *Moves `json:"moves"`
 
 	// Some of them may still show times of an earlier definition.
@@ -356,12 +366,12 @@ type CalendarStatus struct {
 	UpdatedAt time.Time `json:"updated_at"`
 }
 
-// Cancel: Body of `:cancel`; may be left out.
+// Cancel: Request body of `:cancel`; optional.
 type Cancel struct {
 	// What happens to an execution that is leased.
 	Mode *CancelMode `json:"mode,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
@@ -371,38 +381,38 @@ type CancelMode string
 const CancelModeRequest CancelMode = "request"
 const CancelModeNow CancelMode = "now"
 
-// CancelRequested: A request to cancel, on record.
+// CancelRequested: A recorded request to cancel an execution.
 type CancelRequested struct {
-	// When somebody asked.
+	// When cancellation was requested.
 	At time.Time `json:"at"`
 
 	// Who asked: a name, or `anonymous`.
 	By string `json:"by"`
 
-	// Why, in their words.
+	// The reason that the user gave.
 	Reason *string `json:"reason"`
 }
 
-// CancelResult: Answer of `:cancel`: what it did.
+// CancelResult: Response body of `:cancel`.
 type CancelResult struct {
 	// Id of the execution.
 	ExecutionID string `json:"execution_id"`
 
-	// What the cancel did.
+	// The outcome of the cancel request.
 	Outcome Cancelled `json:"outcome"`
 
 	// State of the execution now.
 	State ExecutionState `json:"state"`
 }
 
-// Cancelled: What a cancel did.
+// Cancelled: The outcome of a cancel request.
 type Cancelled string
 
 const CancelledCancelled Cancelled = "cancelled"
 const CancelledRequested Cancelled = "requested"
 const CancelledAlreadyFinal Cancelled = "already_final"
 
-// CatchUp: What is caught up of a pause.
+// CatchUp: Which occurrences missed during a pause run on resume.
 type CatchUp string
 
 const CatchUpNone CatchUp = "none"
@@ -439,7 +449,7 @@ type ChangeWindow struct {
 	// How long it stays open.
 	Duration Span `json:"duration"`
 
-	// In which `cron` is read; left out: UTC.
+	// The time zone for `cron`. Default: UTC.
 	TimeZone *string `json:"time_zone,omitempty"`
 }
 
@@ -455,37 +465,38 @@ type ChildPlan struct {
 	Hash string `json:"hash"`
 }
 
-// Claim: A wish for work. Only `worker_id` is required (and `queues`, where the path names none).
+// Claim: A worker's request for work. `worker_id` is required, and so is `queues` unless the path names a queue.
 type Claim struct {
-	// Kinds that it has handlers for, at most 256; `null`: all.
+	// Kinds that the worker has handlers for, at most 256; `null` means all.
 	Kinds []string `json:"kinds,omitempty"`
 
-	// Labels that it shows to executions with `requires`; at most 32. `ann,bob` shows both values, and `*` every one.
+	// The worker's labels, matched against each execution's `requires`; at most 32. `ann,bob` matches either value, and
+	// `*` matches any.
 	Labels map[string]string `json:"labels,omitempty"`
 
 	// Length of each lease: 1 s to 24 h.
 	LeaseMS *int64 `json:"lease_ms,omitempty"`
 
-	// Most leases to give, up to 1,000.
+	// Maximum number of leases to return, up to 1,000.
 	Max *int64 `json:"max,omitempty"`
 
-	// Most payload bytes of all leases together, up to 8 MiB; the first lease is given whatever its size.
+	// Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size.
 	MaxBytes *int64 `json:"max_bytes,omitempty"`
 
-	// Queues in order of preference, at most 32; `*` alone: every queue. Not where the path names one.
+	// Queues in order of preference, at most 32; `*` alone means every queue. Not allowed if the path names a queue.
 	Queues []string `json:"queues,omitempty"`
 
 	// Reports on earlier leases, at most 1,000. Applied first, in the same log entry. Default: `[]`.
 	Reports []ReportItem `json:"reports,omitempty"`
 
-	// At least 128 random bits as text: a repeat within five minutes answers the leases of the first answer.
+	// At least 128 random bits as text. Repeating a claim with the same id within five minutes returns the same leases.
 	RequestID *string `json:"request_id,omitempty"`
 
-	// Most leases that the worker may hold in all; `null`: no bound.
+	// Maximum number of leases that the worker may hold in all; `null`: no limit.
 	Slots *int64 `json:"slots,omitempty"`
 
-	// It will confirm the start (by a renewal) within this, 100 ms to 10 s; `null`: not asked for. Otherwise the work
-	// is given back, and no attempt is spent.
+	// Time within which the worker must confirm the start by renewing the lease, 100 ms to 10 s. If it does not, the
+	// execution is released without using an attempt. With `null`, no confirmation is needed.
 	StartConfirmationMS *int64 `json:"start_confirmation_ms,omitempty"`
 
 	// How long to wait for work, at most 60,000. Keep it to a third of `lease_ms`: a lease counts from when the claim
@@ -496,12 +507,12 @@ type Claim struct {
 	WorkerID string `json:"worker_id"`
 }
 
-// ClaimResult: Answer to a claim.
+// ClaimResult: The response to a claim.
 type ClaimResult struct {
-	// An operator wants this worker to claim no more: finish, and sign off.
+	// An operator is draining this worker: it should stop claiming, finish its work and sign off.
 	Drain bool `json:"drain"`
 
-	// What was granted; empty when nothing came in time.
+	// The granted leases; empty if no work became available in time.
 	Leases []Lease `json:"leases"`
 
 	// How long to wait before the next claim.
@@ -510,23 +521,24 @@ type ClaimResult struct {
 	// The leases are those of an earlier claim with the same `request_id`.
 	Replayed bool `json:"replayed"`
 
-	// Answers to `reports`, in order.
+	// The results of the request's `reports`, in order.
 	Reports []ReportResult `json:"reports"`
 
-	// The cluster's clock when the answer was made: compare `deadline_at` with it, not with your own.
+	// The cluster's time when the response was created. Compare `deadline_at` with this, not with the worker's clock.
 	ServerTime *time.Time `json:"server_time"`
 }
 
-// ClockNow: Answer of `POST /v1/dev/clock:advance`.
+// ClockNow: Response body of `POST /v1/dev/clock:advance`.
 type ClockNow struct {
-	// What is left of `by`, when `until_idle` took too long for one answer: ask for that next.
+	// The part of `by` that remains if `until_idle` did not finish within one request. Send it as `by` in the next
+	// request.
 	LeftMS int64 `json:"left_ms"`
 
 	// What the clock shows now.
 	Now time.Time `json:"now"`
 }
 
-// Cluster: The cluster as the answering node sees it.
+// Cluster: The cluster as the responding node sees it.
 type Cluster struct {
 	// Last index applied here.
 	AppliedIndex *int64 `json:"applied_index"`
@@ -537,13 +549,13 @@ type Cluster struct {
 	// Last index known to be committed.
 	CommittedIndex *int64 `json:"committed_index"`
 
-	// What the cluster may use: rises by itself once every member reads a higher level, and never falls.
+	// The cluster's feature level. It rises automatically once every member supports a higher level, and never falls.
 	FeatureLevel int64 `json:"feature_level"`
 
-	// Figures of the leader, when this node leads.
+	// The leader's metrics, if this node is the leader.
 	Figures []Figure `json:"figures"`
 
-	// The leader is in office: it fires and grants.
+	// Whether the leader is ready to fire schedules and grant leases.
 	InOffice *bool `json:"in_office"`
 
 	// A change of members is under way.
@@ -558,7 +570,7 @@ type Cluster struct {
 	// Time of the replicated state on this node; `null` until somebody uses the cluster.
 	LogTime *time.Time `json:"log_time"`
 
-	// Everybody who belongs to it.
+	// The members of the cluster.
 	Members []Member `json:"members"`
 
 	// Id of the node that answered.
@@ -585,7 +597,7 @@ type Cluster struct {
 	// Zone data release used for planning.
 	Tzdata *string `json:"tzdata"`
 
-	// Version of its program.
+	// The node's Punctual version.
 	Version string `json:"version"`
 }
 
@@ -609,37 +621,37 @@ type ClusterLimits struct {
 
 // CompleteItem: One lease whose work is done, with its result.
 type CompleteItem struct {
-	// Number of the attempt, as its lease names it.
+	// The lease's attempt number.
 	Attempt int64 `json:"attempt"`
 
-	// Id of the execution, as its lease names it.
+	// The lease's execution id.
 	ExecutionID string `json:"execution_id"`
 
-	// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+	// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
 	FencingToken int64 `json:"fencing_token"`
 
 	// Kept with the execution; at most 64 KiB.
 	Result json.RawMessage `json:"result,omitempty"`
 }
 
-// CompleteLeases: Body of `leases:complete`: work that is done.
+// CompleteLeases: Request body of `leases:complete`: work that is done.
 type CompleteLeases struct {
-	// What is done, at most 1,000; each has an answer of its own.
+	// The completed leases, at most 1,000; each has its own result.
 	Leases []CompleteItem `json:"leases"`
 
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
 }
 
-// Concern: Something that needs somebody.
+// Concern: A problem that needs attention.
 type Concern struct {
-	// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `awaiting_approval`, or a sync state.
+	// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `awaiting_approval`, or a sync state.
 	Condition string `json:"condition"`
 
 	// How many executions, resources or plans it is about, where that is known; else 0.
 	Count int64 `json:"count"`
 
-	// In a sentence, for people.
+	// A human-readable description.
 	Detail string `json:"detail"`
 
 	// Name of the group, schedule, queue, operation or provider; empty for the cluster.
@@ -648,11 +660,11 @@ type Concern struct {
 	// The kind of thing that `id` names.
 	Object ConcernObject `json:"object"`
 
-	// Whose it is; `null` for the cluster and for queues.
+	// The object's tenant; `null` for the cluster and for queues.
 	Tenant *string `json:"tenant"`
 }
 
-// ConcernObject: What a `Concern` is about; the worst first.
+// ConcernObject: The subject of a `Concern`, most severe first.
 type ConcernObject string
 
 const ConcernObjectCluster ConcernObject = "cluster"
@@ -664,7 +676,7 @@ const ConcernObjectResources ConcernObject = "resources"
 const ConcernObjectProvider ConcernObject = "provider"
 const ConcernObjectPlans ConcernObject = "plans"
 
-// ControlSummary: The control plane in numbers.
+// ControlSummary: Summary metrics of the control plane.
 type ControlSummary struct {
 	// Age of the oldest of them.
 	ApprovalAgeMS int64 `json:"approval_age_ms"`
@@ -694,18 +706,18 @@ type ControlSummary struct {
 	UnknownAgeMS int64 `json:"unknown_age_ms"`
 }
 
-// CreateOperation: Body that begins an operation. Only `action` is required.
+// CreateOperation: Request body that starts a bulk operation. Only `action` is required.
 type CreateOperation struct {
-	// What is done. A `backfill` has a call of its own, `…/schedules/{schedule}:backfill`.
+	// The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`.
 	Action OperationAction `json:"action"`
 
-	// Executions that `replay` makes first. It goes on when each of them has been tried.
+	// Number of executions that `replay` creates first. It continues when each of them has been attempted.
 	Canary *int64 `json:"canary,omitempty"`
 
-	// To what; `{}`: to all that the action is about.
+	// Selects the objects to act on; `{}` selects all that the action applies to.
 	Filter OperationFilter `json:"filter"`
 
-	// `replay` pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never.
+	// `replay` pauses itself when more than this percentage of its executions fail their first attempt; 100: never.
 	MaxFailed *int64 `json:"max_failed,omitempty"`
 
 	// How `cancel` ends running executions.
@@ -714,20 +726,20 @@ type CreateOperation struct {
 	// From 0s to 1d.
 	Ramp *Span `json:"ramp,omitempty"`
 
-	// Most things dealt with in a second.
+	// Maximum number of items processed per second.
 	Rate *int64 `json:"rate,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 
 	// What `update_schedules` changes.
 	Set *ScheduleChanges `json:"set,omitempty"`
 
-	// Tenant whose work is meant.
+	// The tenant whose work is affected.
 	Tenant *string `json:"tenant,omitempty"`
 }
 
-// CreatePlan: Asks what has to change so that a collection is as its manifests say.
+// CreatePlan: A request for the changes that would make a collection match its manifests.
 type CreatePlan struct {
 	// Take over objects that exist and are not managed.
 	Adopt *bool `json:"adopt,omitempty"`
@@ -750,7 +762,7 @@ type CreatePlan struct {
 	// Where the manifests came from, such as a commit. Not part of the hash.
 	SourceRef *string `json:"source_ref,omitempty"`
 
-	// Allow what was rolled back.
+	// Allow a version that was rolled back to be applied again.
 	Unpin *bool `json:"unpin,omitempty"`
 }
 
@@ -762,11 +774,11 @@ type CreateRollback struct {
 	// One resource, such as `Schedule/billing/close-day`.
 	Resource *string `json:"resource,omitempty"`
 
-	// The version of `resource` to go back to; left out: the previous one.
+	// The version of `resource` to go back to. Default: the previous one.
 	Version *int64 `json:"version,omitempty"`
 }
 
-// CreateToken: Body of `POST /v1/tokens` and of `:mint`.
+// CreateToken: Request body of `POST /v1/tokens` and of `:mint`.
 type CreateToken struct {
 	// From 1s to 3650d.
 	ExpiresIn *Span `json:"expires_in,omitempty"`
@@ -774,16 +786,17 @@ type CreateToken struct {
 	// Show payloads, results, progress and errors to its holder (default: no).
 	Payloads *bool `json:"payloads,omitempty"`
 
-	// Queues that it reaches, in the same way.
+	// Queues that the token can access, in the same format as `tenants`.
 	Queues []string `json:"queues,omitempty"`
 
-	// What it is for. `:mint`: as the parent, if left out.
+	// The token's roles. For `:mint`, the default is the parent's roles.
 	Roles []Role `json:"roles,omitempty"`
 
-	// Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all, or those of the parent.
+	// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all, or the parent's
+	// tenants.
 	Tenants []string `json:"tenants,omitempty"`
 
-	// Its name. `:mint` may leave it out, and draws one that begins with the name of the parent.
+	// The token's name. Optional for `:mint`, which generates a name that starts with the parent's name.
 	Token *string `json:"token,omitempty"`
 }
 
@@ -793,25 +806,26 @@ type DayMatch string
 const DayMatchAnd DayMatch = "and"
 const DayMatchOr DayMatch = "or"
 
-// DeadLetterChoice: Body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`.
+// DeadLetterChoice: Request body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`.
 type DeadLetterChoice struct {
 	// Ids of dead letters, at most 1,000.
 	ExecutionIDs []string `json:"execution_ids,omitempty"`
 
-	// Begins an operation on all that match, at the default pace; `POST /v1/operations` takes another.
+	// Starts a bulk operation on all matching dead letters, at the default rate. Use `POST /v1/operations` to set
+	// another rate.
 	Filter *OperationFilter `json:"filter,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
-// DeadLetterGroup: Dead letters of a tenant that failed alike: the same type of error, and the same first line but
-// for numbers, ids and quoted text.
+// DeadLetterGroup: A tenant's dead letters with a similar error: the same error type and the same first line,
+// ignoring numbers, ids and quoted text.
 type DeadLetterGroup struct {
-	// How many there are.
+	// Number of dead letters in the group.
 	Count int64 `json:"count"`
 
-	// Type of the last error, or the way in which the last attempt ended; `null`: the token does not see errors.
+	// The type of the last error, or how the last attempt ended; `null` if the token cannot read errors.
 	ErrorType *string `json:"error_type"`
 
 	// Id of the latest one; `null`: it was discarded.
@@ -820,7 +834,8 @@ type DeadLetterGroup struct {
 	// When the first of them ended.
 	FirstAt *time.Time `json:"first_at"`
 
-	// Its name, for the parameter `group` of lists. That of zeros only holds what found no room for a group of its own.
+	// The group's name, for the `group` parameter of list requests. The all-zero name collects dead letters for which
+	// no group could be added.
 	Group string `json:"group"`
 
 	// Kind of the latest one.
@@ -829,47 +844,70 @@ type DeadLetterGroup struct {
 	// When the latest of them ended.
 	LastAt *time.Time `json:"last_at"`
 
-	// First line of the error, with `#` for what holds a number and `…` for quoted text.
+	// The first line of the error, with `#` in place of words that contain a number and `…` in place of quoted text.
 	Message *string `json:"message"`
 
-	// The queue that they were in; `null`: it is the group of those without one of their own.
+	// The dead letters' queue; `null` for the all-zero group.
 	Queue *string `json:"queue"`
 
-	// How many have come since `recent_since`.
+	// Number of dead letters since `recent_since`.
 	RecentCount int64 `json:"recent_count"`
 
-	// Since when they have been coming without a break of more than an hour.
+	// Start of the latest run of dead letters without a gap of more than an hour.
 	RecentSince *time.Time `json:"recent_since"`
 }
 
-// DeadLetterGroups: Answer of `dead-letters/groups`: the largest groups first.
+// DeadLetterGroups: Response body of `dead-letters/groups`: the largest groups first.
 type DeadLetterGroups struct {
-	// These are all of them, with all that they count.
+	// Whether all groups are listed, with complete counts.
 	Complete bool `json:"complete"`
 
 	// The groups, at most 1,000.
 	Items []DeadLetterGroup `json:"items"`
 }
 
-// DeadLetterResult: What became of one dead letter.
+// DeadLetterLimit: A limit on the number of dead letters in a queue.
+type DeadLetterLimit struct {
+	// Maximum number of dead letters that each tenant keeps in the queue. The leader checks about every 10 seconds and
+	// deletes the oldest ones over the limit. `null`: no limit.
+	Max *int64 `json:"max,omitempty"`
+}
+
+// DeadLetterResult: The result for one dead letter.
 type DeadLetterResult struct {
 	// Id as it was sent.
 	ExecutionID string `json:"execution_id"`
 
-	// Id of its replay; `null` after a discard, a refusal or a dry run.
+	// Id of the replay; `null` after a discard, an error or a dry run.
 	ReplayedAs *string `json:"replayed_as"`
 
-	// Status (201: replayed, 200: it was already, 204: discarded) and, when refused, why.
+	// The HTTP status (201: replayed, 200: already replayed, 204: discarded), and the error if the item was rejected.
 	Result ItemStatus `json:"result"`
 }
 
-// DeadLetterResults: Answer of `dead-letters:replay` and `:discard`.
+// DeadLetterResults: Response body of `dead-letters:replay` and `:discard`.
 type DeadLetterResults struct {
 	// One for each id, in request order.
 	Items []DeadLetterResult `json:"items"`
 
-	// The operation that a filter has begun.
+	// The operation that was started for a filter.
 	Operation *Operation `json:"operation"`
+}
+
+// DeadLetterStats: A queue's dead letter limit, and how many dead letters of all tenants the server removed from
+// the queue.
+type DeadLetterStats struct {
+	// Dead letters removed because of `max`.
+	Dropped int64 `json:"dropped"`
+
+	// Dead letters removed because their retention ended.
+	Expired int64 `json:"expired"`
+
+	// When the server last removed one for either reason.
+	LastRemovedAt *time.Time `json:"last_removed_at"`
+
+	// Maximum number of dead letters that each tenant keeps in the queue. `null`: no limit.
+	Max *int64 `json:"max"`
 }
 
 // Dialect: How a cron expression is read.
@@ -925,7 +963,7 @@ const DSTOverlapFirst DSTOverlap = "first"
 const DSTOverlapSecond DSTOverlap = "second"
 const DSTOverlapBoth DSTOverlap = "both"
 
-// Execution: One unit of work to finish.
+// Execution: One run of a job, including its retries.
 type Execution struct {
 	// Executions that must end first.
 	After []string `json:"after"`
@@ -933,13 +971,13 @@ type Execution struct {
 	// The first attempt and the latest others, oldest first; the last one may be under way.
 	Attempts []Attempt `json:"attempts"`
 
-	// Attempts spent so far.
+	// Number of attempts used so far.
 	AttemptsStarted int64 `json:"attempts_started"`
 
 	// Who asked for it to be cancelled, when and why.
 	Cancel *CancelRequested `json:"cancel"`
 
-	// Why it exists: its occurrence came, or somebody asked for it.
+	// Why the execution was created, such as a schedule's occurrence or a submission.
 	Cause Cause `json:"cause"`
 
 	// Limits how many executions with the same key run together in the tenant.
@@ -948,40 +986,40 @@ type Execution struct {
 	// When it was created.
 	CreatedAt *time.Time `json:"created_at"`
 
-	// When it may run for the first time.
+	// When the first attempt is due.
 	DueAt *time.Time `json:"due_at"`
 
-	// The dead letters that failed alike: a name for the parameter `group` of lists.
+	// Identifies dead letters with a similar error. Pass it as the `group` parameter of a list request.
 	ErrorGroup *string `json:"error_group"`
 
 	// Id, unique in the tenant.
 	ExecutionID string `json:"execution_id"`
 
-	// Why it is final.
+	// Why the execution reached its final state.
 	FinalReason *FinalReason `json:"final_reason"`
 
-	// When it became final.
+	// When the execution reached a final state.
 	FinishedAt *time.Time `json:"finished_at"`
 
 	// Generation of the schedule's definition that it was created with.
 	Generation *int64 `json:"generation"`
 
-	// Tells its schedule from an earlier one of the same name.
+	// Distinguishes the execution's schedule from an earlier schedule with the same name.
 	Incarnation *int64 `json:"incarnation"`
 
-	// Slots of its concurrency key that a lease takes; left out: one.
+	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
 	// Name of the handler that a worker must have.
 	Kind string `json:"kind"`
 
-	// Names and values to find it by.
+	// Labels for filtering executions.
 	Labels map[string]string `json:"labels"`
 
-	// From its due time to its first lease.
+	// Time from the due time to the first lease.
 	LatenessMS *int64 `json:"lateness_ms"`
 
-	// Leases that ended without a report, or were taken away.
+	// Number of leases that ended without a report or were revoked.
 	LeaseLosses int64 `json:"lease_losses"`
 
 	// When it may be leased again, while it is backing off.
@@ -990,19 +1028,19 @@ type Execution struct {
 	// Nominal time of its occurrence; `null`: submitted, or fired by hand.
 	NominalAt *time.Time `json:"nominal_at"`
 
-	// What is told of its end, and to whom; left out: nothing.
+	// Notifications to send when the execution finishes. Absent if there are none.
 	Notify *Notify `json:"notify,omitempty"`
 
-	// The operation that made it.
+	// The bulk operation that created this execution.
 	Operation *string `json:"operation"`
 
-	// What becomes of it if they end differently.
+	// What happens to this execution if `run_if` is not met.
 	Otherwise *Otherwise `json:"otherwise"`
 
 	// Given to the worker; left out in the basic view.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
-	// Workers that get it first.
+	// Workers that get the first chance to claim the execution.
 	Prefers *Preference `json:"prefers,omitempty"`
 
 	// 0 to 9; 9 goes first.
@@ -1014,16 +1052,16 @@ type Execution struct {
 	// Name of its queue.
 	Queue string `json:"queue"`
 
-	// Leases given back or not delivered; they spend no attempt.
+	// Number of leases that were released or not delivered. They do not count as attempts.
 	Releases int64 `json:"releases"`
 
-	// The dead letter that it runs again.
+	// The dead letter that this execution replays.
 	ReplayOf *string `json:"replay_of"`
 
 	// The execution that runs this dead letter again.
 	ReplayedAs *string `json:"replayed_as"`
 
-	// Labels that a worker must show to get it.
+	// Labels that a worker must have to claim the execution.
 	Requires map[string]string `json:"requires"`
 
 	// What the worker returned, at most 64 KiB.
@@ -1032,37 +1070,37 @@ type Execution struct {
 	// How often and when a failed attempt is tried again.
 	Retry RetryPolicy `json:"retry"`
 
-	// Its ETag: changes when a person changes it. Opaque.
+	// The execution's ETag, an opaque value that changes when a user modifies the execution.
 	Revision string `json:"revision"`
 
-	// How they must end; `null`: there are none.
+	// How the executions in `after` must finish; `null` if there are none.
 	RunIf *RunIf `json:"run_if"`
 
 	// Name of its schedule; `null`: submitted directly.
 	ScheduleID *string `json:"schedule_id"`
 
-	// Failures that spent no attempt because a brake was engaged.
+	// Number of failures that did not count as attempts because a circuit breaker was engaged.
 	Spared int64 `json:"spared"`
 
 	// When it was leased for the first time.
 	StartedAt *time.Time `json:"started_at"`
 
-	// Where it stands; the last four states are final.
+	// The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final.
 	State ExecutionState `json:"state"`
 
-	// Since when it is in this state.
+	// When the execution entered this state.
 	StateSince *time.Time `json:"state_since"`
 
 	// Tenant that owns it.
 	Tenant string `json:"tenant"`
 
-	// How long it may take.
+	// Time limits for the execution.
 	Timeouts Timeouts `json:"timeouts"`
 
 	// W3C trace context of its creator.
 	Traceparent *string `json:"traceparent"`
 
-	// Error, result or progress was cut to its bound.
+	// Whether the error, result or progress was truncated to its size limit.
 	Truncated bool `json:"truncated"`
 
 	// Forbids a second open execution with the same key in the tenant.
@@ -1071,8 +1109,13 @@ type Execution struct {
 	// `basic`: the payload was left out; read it with `?view=full`.
 	View *View `json:"view,omitempty"`
 
-	// What it waits for, in a few words for people; `null`: it runs or is final. `:explain` tells more.
+	// A short description of what the execution is waiting for; `null` if it is running or finished. `:explain` gives
+	// details.
 	WaitingFor *string `json:"waiting_for"`
+
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+	// write, and only if there are any.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // ExecutionState: States of an execution.
@@ -1087,12 +1130,12 @@ const ExecutionStateCancelled ExecutionState = "cancelled"
 const ExecutionStateDeadLettered ExecutionState = "dead_lettered"
 const ExecutionStateExpired ExecutionState = "expired"
 
-// ExplainedGate: One thing that must let work through before it goes on.
+// ExplainedGate: A condition that must be met before work can run.
 type ExplainedGate struct {
 	// Open executions that stand in the way, at most 10.
 	Blockers []string `json:"blockers"`
 
-	// Who shut it.
+	// Who closed the gate.
 	By *string `json:"by"`
 
 	// Why something waits here, in one sentence; `null`: nothing does.
@@ -1108,45 +1151,46 @@ type ExplainedGate struct {
 	// The limit that is reached.
 	Limit *int64 `json:"limit"`
 
-	// Nothing waits here.
+	// Whether the condition is met.
 	Passed bool `json:"passed"`
 
-	// Why they did, in their words.
+	// The reason that the user gave.
 	Reason *string `json:"reason"`
 
-	// Since when it is shut.
+	// When the gate closed.
 	Since *time.Time `json:"since"`
 
-	// When it opens by itself at the earliest; `null`: when something ends or somebody changes it.
+	// The earliest time at which the gate opens automatically; `null` if it opens only when other work ends or a user
+	// changes it.
 	Until *time.Time `json:"until"`
 
-	// What is in use of it.
+	// The current usage of that limit.
 	Used *int64 `json:"used"`
 }
 
-// Explanation: Answer of `:explain`: what an execution, a schedule or a queue waits for. Grants are decided by the
-// same gates.
+// Explanation: Response body of `:explain`: what an execution, a schedule or a queue is waiting for. The scheduler
+// uses the same checks (gates) to grant leases.
 type Explanation struct {
 	// Time of the cluster at which this was true.
 	At *time.Time `json:"at"`
 
-	// Every gate on its way, in the order in which they are judged.
+	// All gates, in the order in which they are checked.
 	Gates []ExplainedGate `json:"gates"`
 
-	// What else there is to know.
+	// Additional information.
 	Notes []string `json:"notes"`
 
-	// Since when it is in this state.
+	// When the object entered this state.
 	Since *time.Time `json:"since"`
 
 	// State of the execution or schedule; of a queue `active` or `paused`.
 	State string `json:"state"`
 
-	// The answer in one sentence.
+	// A one-sentence summary.
 	Summary string `json:"summary"`
 
-	// Of a schedule its open executions, of a queue its ready work by what it needs, each with what holds it back. The
-	// first ones only.
+	// A schedule's open executions, or a queue's ready executions grouped by their requirements, each with what blocks
+	// it. Only the first entries are listed.
 	Waiting []WaitingWork `json:"waiting"`
 
 	// The first gate that holds it back; `null`: none does.
@@ -1155,28 +1199,28 @@ type Explanation struct {
 
 // FailItem: One lease whose attempt failed, with its error.
 type FailItem struct {
-	// Number of the attempt, as its lease names it.
+	// The lease's attempt number.
 	Attempt int64 `json:"attempt"`
 
 	// What went wrong; kept with the attempt.
 	Error *WorkerError `json:"error,omitempty"`
 
-	// Id of the execution, as its lease names it.
+	// The lease's execution id.
 	ExecutionID string `json:"execution_id"`
 
-	// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+	// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
 	FencingToken int64 `json:"fencing_token"`
 
-	// The worker's own delay, clamped to `max_backoff`.
+	// A retry delay that overrides the retry policy's, limited to `max_backoff`.
 	RetryInMS *int64 `json:"retry_in_ms,omitempty"`
 
 	// `false`: dead-letter at once.
 	Retryable *bool `json:"retryable,omitempty"`
 }
 
-// FailLeases: Body of `leases:fail`: attempts that failed.
+// FailLeases: Request body of `leases:fail`: attempts that failed.
 type FailLeases struct {
-	// What failed, at most 1,000; each has an answer of its own.
+	// The failed leases, at most 1,000; each has its own result.
 	Leases []FailItem `json:"leases"`
 
 	// Id of the worker, as in its claims.
@@ -1197,7 +1241,7 @@ type FeedEvent struct {
 	// Object and verb, such as `execution.succeeded` or `schedule.pause`.
 	Action string `json:"action"`
 
-	// Who wanted it: a name, `anonymous`, or `leader` for the server and for workers.
+	// Who caused the event: a name, `anonymous`, or `leader` for the server and for workers.
 	Actor string `json:"actor"`
 
 	// When it happened, on the cluster's clock.
@@ -1209,7 +1253,7 @@ type FeedEvent struct {
 	// Why it happened: the execution's `cause` or `final_reason`, the attempt's `outcome`, or the reason of a skip.
 	Cause *string `json:"cause"`
 
-	// Its position, the same on every node. Give it as `after` to resume behind it.
+	// The event's position, the same on every node. Pass it as `after` to resume after this event.
 	EventID string `json:"event_id"`
 
 	// Name of the object.
@@ -1221,10 +1265,10 @@ type FeedEvent struct {
 	// The `X-Log-Index` of the write.
 	LogIndex int64 `json:"log_index"`
 
-	// Queue of the work; `null` in events that are audit records, as all that follows.
+	// The execution's queue. This field and the following ones are `null` in events that are audit records.
 	Queue *string `json:"queue"`
 
-	// Why, in their words.
+	// The reason that the user gave.
 	Reason *string `json:"reason"`
 
 	// Id of the request, for support.
@@ -1236,11 +1280,11 @@ type FeedEvent struct {
 	// Owner of the object, or the tenant itself; `null`: it belongs to none.
 	Tenant *string `json:"tenant"`
 
-	// Who had that attempt.
+	// The worker that ran that attempt.
 	WorkerID *string `json:"worker_id"`
 }
 
-// FeedEvents: Answer of a poll.
+// FeedEvents: Response to a poll of the change feed.
 type FeedEvents struct {
 	// Oldest first.
 	Events []FeedEvent `json:"events"`
@@ -1248,11 +1292,11 @@ type FeedEvents struct {
 	// The end of the feed was not reached: ask again at once.
 	More bool `json:"more"`
 
-	// `after` of the next call. It also moves past events that the filters leave out.
+	// Pass this as `after` in the next request. It also advances past events that the filters exclude.
 	Next string `json:"next"`
 }
 
-// FieldError: One wrong place in a request.
+// FieldError: An error in one field of a request.
 type FieldError struct {
 	// The broken rule, in snake_case.
 	Code string `json:"code"`
@@ -1264,7 +1308,7 @@ type FieldError struct {
 	Pointer string `json:"pointer"`
 }
 
-// Figure: One figure of the leader.
+// Figure: One metric of the leader.
 type Figure struct {
 	// Its name, as in `/metrics` without the prefix, with its labels.
 	Name string `json:"name"`
@@ -1287,7 +1331,7 @@ const FinalReasonTotalTimeout FinalReason = "total_timeout"
 const FinalReasonRemoved FinalReason = "removed"
 const FinalReasonDependencyUnmet FinalReason = "dependency_unmet"
 
-// Forecast: Answer of `/v1/forecast`: occurrences by minute.
+// Forecast: Response body of `/v1/forecast`: occurrences by minute.
 type Forecast struct {
 	// The schedules with the most occurrences in these minutes; at most 100.
 	Busiest []ForecastSchedule `json:"busiest"`
@@ -1298,7 +1342,7 @@ type Forecast struct {
 	// Occurrences that become due in each minute.
 	Minutes []int64 `json:"minutes"`
 
-	// `minutes` is an estimate from those, and `busiest` names only some.
+	// Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete.
 	Sampled bool `json:"sampled"`
 
 	// How many schedules the tenants have.
@@ -1325,73 +1369,77 @@ type ForecastSchedule struct {
 
 // Generation: One definition of a schedule, present or earlier.
 type Generation struct {
-	// It is the definition in force.
+	// Whether this is the current definition.
 	Current bool `json:"current"`
 
 	// Its number, from 1.
 	Generation int64 `json:"generation"`
 
-	// The schedule's revision under it, as it last was.
+	// The schedule's last revision with this definition.
 	Revision string `json:"revision"`
 
-	// The definition. It has neither `status` nor `revision`, so that a `PUT` of it brings it back.
+	// The definition, without `status` and `revision`. Send it in a `PUT` to restore it.
 	Schedule Schedule `json:"schedule"`
 
-	// When it came into force.
+	// When this definition took effect.
 	Since *time.Time `json:"since"`
 }
 
-// Health: Answer of `/healthz` and `/readyz`.
+// Health: Response body of `/healthz` and `/readyz`.
 type Health struct {
-	// What was looked at.
+	// The checks that were run.
 	Checks []HealthCheck `json:"checks"`
 
 	// `ok`, or why not.
 	Status string `json:"status"`
 }
 
-// HealthCheck: One thing that was looked at.
+// HealthCheck: One health check.
 type HealthCheck struct {
-	// What was found, for people.
+	// A human-readable result.
 	Detail string `json:"detail"`
 
 	// Name of the check.
 	Name string `json:"name"`
 
-	// Whether it is well.
+	// Whether the check passed.
 	Ok bool `json:"ok"`
 }
 
-// HTTPCall: One HTTP call.
+// HTTPCall: The request that an HTTP job sends.
 type HTTPCall struct {
-	// What is sent: a text as it is, anything else as JSON.
+	// The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that
+	// name if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
 	Body json.RawMessage `json:"body,omitempty"`
 
-	// Statuses that are a success; left out: 200 to 299.
+	// Statuses that count as success. Default: 200 to 299.
 	Expect []int64 `json:"expect,omitempty"`
 
-	// `${NAME}` in a value stands for the secret of that name, which only the process that calls knows.
+	// Request headers. `${NAME}` in a value is replaced by the secret of that name, which only the sending process
+	// knows.
 	Headers map[string]string `json:"headers,omitempty"`
 
-	// Left out: POST with a body, GET without.
+	// Default: POST with a body, GET without.
 	Method *string `json:"method,omitempty"`
 
-	// Statuses that are worth another attempt, beside 408, 425, 429 and 500 to 599.
+	// Statuses to retry, in addition to 408, 425, 429 and 500 to 599.
 	RetryOn []int64 `json:"retry_on,omitempty"`
 
-	// Name of the secret that signs the call as Standard Webhooks says.
+	// Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
+	// Base64; any other is used as raw bytes.
 	Sign *string `json:"sign,omitempty"`
 
 	// From 1ms to 400d.
 	Timeout *Span `json:"timeout,omitempty"`
 
-	// Where to: http or https, without a password. Always needed.
+	// Required: an http or https URL without a password. `${NAME}` in the path or query is replaced by the secret of
+	// that name, percent-encoded.
 	URL *string `json:"url,omitempty"`
 }
 
-// ItemStatus: What became of one item of a batch.
+// ItemStatus: The result of one item in a batch.
 type ItemStatus struct {
-	// Why it was refused; `null` when it was not.
+	// The error if the item was rejected, otherwise `null`.
 	Problem *Problem `json:"problem"`
 
 	// The HTTP status that the same request would have got alone.
@@ -1406,7 +1454,7 @@ type KeyLimits struct {
 	// Slots in use now. Set by the server.
 	Leased *int64 `json:"leased,omitempty"`
 
-	// Its slots: each lease takes one, or its `key_slots`; the rest waits. `null`: no bound.
+	// Number of slots. Each lease uses one, or its `key_slots`; other executions wait. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
 
 	// Executions parked at `max_leased` now. Set by the server.
@@ -1415,7 +1463,7 @@ type KeyLimits struct {
 	// Who paused it, when and why; `null`: it is not paused. Set by the server.
 	Paused *Paused `json:"paused,omitempty"`
 
-	// How many leases may be granted in a span of time; the rest waits. `null`: no bound.
+	// Rate limit for granting leases; other executions wait. `null`: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
 	// Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server, in reads.
@@ -1446,26 +1494,26 @@ type LastOutcome struct {
 	State ExecutionState `json:"state"`
 }
 
-// LeaderClock: What the cluster's time goes by.
+// LeaderClock: The state of the cluster's clock.
 type LeaderClock struct {
 	// Milliseconds by which the leader's wall clock is ahead of the cluster's time; negative: behind.
 	AheadMS int64 `json:"ahead_ms"`
 
-	// Time follows the leader's wall clock. `false`: nobody confirms that clock, and time goes on without it, at its
-	// ordinary speed.
+	// Whether cluster time follows the leader's wall clock. If `false`, no node confirms that clock, and cluster time
+	// advances at normal speed without it.
 	Confirmed bool `json:"confirmed"`
 
-	// When the cluster last followed a clock that was set by more than `max_clock_leap`; `null`: never.
+	// When the cluster last accepted a clock change larger than `max_clock_leap`; `null`: never.
 	CorrectedAt *time.Time `json:"corrected_at"`
 
 	// The sum of all such corrections, in milliseconds; negative: set back.
 	CorrectedMS int64 `json:"corrected_ms"`
 
-	// Schedules and due times are still being planned anew after the last one.
+	// Whether schedules and due times are still being recalculated after the last correction.
 	Replanning bool `json:"replanning"`
 }
 
-// Lease: A granted lease with what its worker is told.
+// Lease: A granted lease, with the data that the worker needs to run the execution.
 type Lease struct {
 	// Number of the attempt, from 1.
 	Attempt int64 `json:"attempt"`
@@ -1473,16 +1521,16 @@ type Lease struct {
 	// Why the execution exists: its occurrence came, or somebody asked for it.
 	Cause Cause `json:"cause"`
 
-	// When the first of its attempt and total time-outs ends the attempt; `null`: it has neither.
+	// When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set.
 	DeadlineAt *time.Time `json:"deadline_at"`
 
 	// When it was to run: nominal time plus jitter, or what the submission said.
 	DueAt *time.Time `json:"due_at"`
 
-	// Id of the execution. Every call about the lease names it, `attempt` and `fencing_token`.
+	// Id of the execution. Send it with `attempt` and `fencing_token` in every request about this lease.
 	ExecutionID string `json:"execution_id"`
 
-	// Time left when the answer was made.
+	// Time left on the lease when the response was created.
 	ExpiresInMS int64 `json:"expires_in_ms"`
 
 	// The fencing token; hand it to every system that the work touches.
@@ -1497,13 +1545,13 @@ type Lease struct {
 	// Labels of the execution.
 	Labels map[string]string `json:"labels"`
 
-	// From its due time to its first lease.
+	// Time from the due time to the first lease.
 	LatenessMS int64 `json:"lateness_ms"`
 
-	// The same as an instant on the cluster's clock.
+	// When the lease expires, on the cluster's clock.
 	LeaseExpiresAt *time.Time `json:"lease_expires_at"`
 
-	// Length of the lease; each renewal gives as much again.
+	// Duration of the lease. Each renewal restarts this duration.
 	LeaseMS int64 `json:"lease_ms"`
 
 	// Attempts that its retry policy allows in all.
@@ -1518,7 +1566,7 @@ type Lease struct {
 	// Error that the attempt before reported; `null`: none.
 	PreviousError json.RawMessage `json:"previous_error"`
 
-	// Last progress that an earlier attempt reported, at most 16 KiB: a place to go on from.
+	// The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work.
 	Progress json.RawMessage `json:"progress"`
 
 	// Queue that it was claimed from.
@@ -1534,7 +1582,7 @@ type Lease struct {
 	Traceparent *string `json:"traceparent"`
 }
 
-// LeaseRef: How a worker names a lease.
+// LeaseRef: The fields that identify a lease.
 type LeaseRef struct {
 	// Number of the attempt, from 1.
 	Attempt int64 `json:"attempt"`
@@ -1546,9 +1594,9 @@ type LeaseRef struct {
 	FencingToken int64 `json:"fencing_token"`
 }
 
-// Limit: One bound, as served by `GET /v1/limits`.
+// Limit: One limit, as returned by `GET /v1/limits`.
 type Limit struct {
-	// What it bounds.
+	// What the limit applies to.
 	Description string `json:"description"`
 
 	// Greatest allowed value.
@@ -1564,16 +1612,16 @@ type Limit struct {
 	Unit string `json:"unit"`
 }
 
-// Limits: Answer of `GET /v1/limits`.
+// Limits: Response body of `GET /v1/limits`.
 type Limits struct {
-	// What a request means where it says nothing, by `Type.field` or `query.parameter`.
+	// Default values of omitted fields and parameters, keyed by `Type.field` or `query.parameter`.
 	Defaults map[string]json.RawMessage `json:"defaults"`
 
 	// All of them, in order of their names.
 	Limits []Limit `json:"limits"`
 }
 
-// LinkedRecord: What is hashed of an audit record.
+// LinkedRecord: The fields of an audit record that are hashed.
 type LinkedRecord struct {
 	// Object and verb, such as `schedule.pause`.
 	Action string `json:"action"`
@@ -1584,7 +1632,7 @@ type LinkedRecord struct {
 	// When it was done, on the cluster's clock.
 	At time.Time `json:"at"`
 
-	// Why, in their words.
+	// The reason that the user gave.
 	Reason *string `json:"reason"`
 
 	// Id of the request.
@@ -1594,7 +1642,7 @@ type LinkedRecord struct {
 	Target string `json:"target"`
 }
 
-// LostReason: What ended the lease that a stale call names.
+// LostReason: Why the lease named in a request has ended.
 type LostReason string
 
 const LostReasonLeaseExpired LostReason = "lease_expired"
@@ -1622,7 +1670,7 @@ type Manifest struct {
 	// It is changed only if it has this version; 0: only if it is not managed yet.
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 
-	// At a provider: the job's name there; left out: one is made from `name`.
+	// At a provider: the job's name there. Default: one is made from `name`.
 	ExternalName *string `json:"external_name,omitempty"`
 
 	// At a provider: members of `spec` in which a difference is no drift.
@@ -1640,7 +1688,7 @@ type Manifest struct {
 	// A prune leaves it as it is.
 	Protect *bool `json:"protect,omitempty"`
 
-	// The `Provider` that runs a schedule; left out: `native`, this scheduler. Changing it moves the schedule.
+	// The `Provider` that runs a schedule. Default: `native`, this scheduler. Changing it moves the schedule.
 	Provider *string `json:"provider,omitempty"`
 
 	// Another name by which policies select it.
@@ -1655,25 +1703,25 @@ type Member struct {
 	// Base URL of its API.
 	API string `json:"api"`
 
-	// Milliseconds by which its wall clock is ahead of the answering node's, measured within the last seconds.
+	// Milliseconds by which its wall clock is ahead of the responding node's, measured within the last seconds.
 	ClockAheadMS *int64 `json:"clock_ahead_ms"`
 
-	// The highest feature level that its version reads, as it said within the last seconds.
+	// The highest feature level that the node supports, as reported within the last few seconds.
 	FeatureLevel *int64 `json:"feature_level"`
 
-	// It leads, as far as the answering node knows.
+	// It leads, as far as the responding node knows.
 	Leader bool `json:"leader"`
 
 	// The `node_id` in its configuration.
 	Name int64 `json:"name"`
 
-	// Its id: its `node_id`, or the number that it drew when it replaced a lost disk.
+	// The node's id: its `node_id`, or an id generated when it replaced a lost disk.
 	Node int64 `json:"node"`
 
 	// Host and port of its peer listener.
 	Peer string `json:"peer"`
 
-	// Last index known to be on it (told by the leader only).
+	// Last log index known to be replicated to this node. Only the leader reports it.
 	ReplicatedIndex *int64 `json:"replicated_index"`
 
 	// It votes, and counts for a majority.
@@ -1687,9 +1735,9 @@ const MisfireSkip Misfire = "skip"
 const MisfireFireLatest Misfire = "fire_latest"
 const MisfireFireAll Misfire = "fire_all"
 
-// MisfirePolicy: The misfire policy of a schedule.
+// MisfirePolicy: How a schedule handles occurrences that it missed, for example during an outage.
 type MisfirePolicy struct {
-	// Most executions created for one gap, 1 to 10,000. For `fire_all` only.
+	// Maximum number of executions created for one period of missed occurrences, 1 to 10,000. For `fire_all` only.
 	CatchUpMax *int64 `json:"catch_up_max,omitempty"`
 
 	// Occurrences created in a span while catching up, as `count/unit` with unit `s`, `m` or `h`. For `fire_all` only.
@@ -1698,7 +1746,7 @@ type MisfirePolicy struct {
 	// From 0s to 365d.
 	CatchUpWindow *Span `json:"catch_up_window,omitempty"`
 
-	// Which occurrences of a gap run.
+	// Which of the missed occurrences run.
 	Policy *Misfire `json:"policy,omitempty"`
 
 	// From 3s to 365d.
@@ -1729,9 +1777,9 @@ type Moves struct {
 	NextCursor *string `json:"next_cursor"`
 }
 
-// Mutation: One call that a worker may make. It is on record as possibly applied.
+// Mutation: One request that a worker may send to a provider. It is recorded as possibly applied.
 type Mutation struct {
-	// Give the call up so long after the report was sent.
+	// Abandon the request this long after sending the report.
 	DeadlineMS int64 `json:"deadline_ms"`
 
 	// Delete it; otherwise create or replace it.
@@ -1740,7 +1788,7 @@ type Mutation struct {
 	// Whether it is switched on.
 	Enabled bool `json:"enabled"`
 
-	// Keep it, also after a deletion, and refuse lower ones. A repeat has the same.
+	// A fencing value. Store it, even after a deletion, and reject lower values. A retry has the same value.
 	Fence int64 `json:"fence"`
 
 	// The job.
@@ -1759,7 +1807,7 @@ type Mutation struct {
 	Version int64 `json:"version"`
 }
 
-// NewToken: A token with its secret, which is told this once.
+// NewToken: A token with its secret. The secret is shown only once.
 type NewToken struct {
 	// What to send: `Authorization: Bearer …`. Nobody can read it again.
 	Secret string `json:"secret"`
@@ -1780,7 +1828,7 @@ type NextOccurrence struct {
 	NominalAt time.Time `json:"nominal_at"`
 }
 
-// NextOccurrences: Answer of `…/{schedule}/next`.
+// NextOccurrences: Response body of `…/{schedule}/next`.
 type NextOccurrences struct {
 	// The rule has none after these.
 	Exhausted bool `json:"exhausted"`
@@ -1795,27 +1843,29 @@ type NextOccurrences struct {
 	Warnings []Warning `json:"warnings"`
 }
 
-// Notify: What is told, and to whom. Each notice is an execution of its own with the event as payload.
+// Notify: Which events send a notification, and where. Each notification is a separate execution with the event as
+// its payload.
 type Notify struct {
 	// From 0s to 30d.
 	AtMostEvery *Span `json:"at_most_every,omitempty"`
 
-	// Instead of `kind`: a node makes this call, with the event as its body. Left out in the basic view.
+	// An HTTP request for a node to send with the event as its body, instead of `kind`. Omitted in the basic view.
 	HTTP *HTTPCall `json:"http,omitempty"`
 
-	// Handler that their worker must have; left out: `notice`.
+	// The kind of the notification executions. Default: `notice`.
 	Kind *string `json:"kind,omitempty"`
 
-	// `dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-	// `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`. Left out beside
-	// `http`: `failed`; of a brake `brake_engaged`.
+	// Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired) and `succeeded`. Schedules also have
+	// `skipped`, `paused_itself` and `not_succeeded_within:2h` (with any duration). Circuit breakers have
+	// `brake_engaged` and `brake_released`. With `http`, the default is `failed`, or `brake_engaged` for a circuit
+	// breaker.
 	On []string `json:"on,omitempty"`
 
-	// Queue of the notices.
+	// The queue for the notifications.
 	Queue *string `json:"queue,omitempty"`
 }
 
-// OccurrenceKind: What became of a nominal time.
+// OccurrenceKind: Whether an occurrence created an execution or was skipped.
 type OccurrenceKind string
 
 const OccurrenceKindExecution OccurrenceKind = "execution"
@@ -1824,13 +1874,13 @@ const OccurrenceKindSkipped OccurrenceKind = "skipped"
 // OccurrenceReason: The reasons of an `OccurrenceRecord`: those of executions and those of skips.
 type OccurrenceReason string
 
-// OccurrenceRecord: One record of a schedule's ledger: an execution, or a run of nominal times that did not run for
-// one reason.
+// OccurrenceRecord: One record in a schedule's history: an execution, or consecutive occurrences that were skipped
+// for the same reason.
 type OccurrenceRecord struct {
 	// `count` is a lower bound.
 	AtLeast bool `json:"at_least"`
 
-	// The open execution in the way, for `overlap`.
+	// For `overlap`: the open execution that caused the skip.
 	Blocker *string `json:"blocker"`
 
 	// Why its execution was created; `triggered`: by hand.
@@ -1842,16 +1892,16 @@ type OccurrenceRecord struct {
 	// Id of its execution; `null`: it did not run.
 	ExecutionID *string `json:"execution_id"`
 
-	// Which schedule of that name.
+	// Distinguishes the schedule from an earlier schedule with the same name.
 	Incarnation *int64 `json:"incarnation"`
 
-	// What became of it.
+	// Whether the record is an execution or a skip.
 	Kind OccurrenceKind `json:"kind"`
 
-	// The lost wall time, for `dst_gap`; of several, the first one.
+	// For `dst_gap`: the first local time that did not exist.
 	Local *string `json:"local"`
 
-	// The last one of several lost wall times.
+	// The last local time that did not exist, if there were several.
 	LocalLast *string `json:"local_last"`
 
 	// The nominal time, or the first one of a run of skips; `null`: triggered by hand.
@@ -1884,42 +1934,42 @@ const OnConflictReturnExisting OnConflict = "return_existing"
 const OnConflictReplace OnConflict = "replace"
 const OnConflictBufferOne OnConflict = "buffer_one"
 
-// OpenCounts: Open executions by state. They are shown for at most the first hundred; `total` is exact.
+// OpenCounts: Open executions by state. The counts by state cover at most the first 100; `total` is exact.
 type OpenCounts struct {
-	// Those that wait for their next attempt.
+	// Executions that are waiting for their next attempt.
 	BackingOff int64 `json:"backing_off"`
 
-	// Those that a worker has.
+	// Executions that a worker is running.
 	Leased int64 `json:"leased"`
 
-	// Those that may be leased now.
+	// Executions that can be leased now.
 	Ready int64 `json:"ready"`
 
 	// All open executions of the schedule.
 	Total int64 `json:"total"`
 
-	// Those that are due later.
+	// Executions that are due later.
 	Waiting int64 `json:"waiting"`
 }
 
-// Operation: A piece of bulk work, with its progress.
+// Operation: A bulk operation, with its progress.
 type Operation struct {
 	// What is done.
 	Action OperationAction `json:"action"`
 
-	// `matched` and `left` are lower bounds: not everything was looked at.
+	// Whether `matched` and `left` are lower bounds, because not all items were examined.
 	AtLeast bool `json:"at_least"`
 
-	// Executions that it makes first.
+	// Number of canary executions that the operation creates first.
 	Canary int64 `json:"canary"`
 
-	// When.
+	// When the operation was started.
 	CreatedAt time.Time `json:"created_at"`
 
-	// Who began it.
+	// Who started the operation.
 	CreatedBy string `json:"created_by"`
 
-	// Things that it dealt with.
+	// Number of items processed.
 	Done int64 `json:"done"`
 
 	// When it ended.
@@ -1928,19 +1978,19 @@ type Operation struct {
 	// The executions that it made.
 	Executions OperationExecutions `json:"executions"`
 
-	// To what.
+	// Selects the objects to act on.
 	Filter OperationFilter `json:"filter"`
 
-	// The first nominal time of a backfill at the earliest.
+	// Start of a backfill's range (inclusive).
 	From *time.Time `json:"from"`
 
-	// When the deletion of a tenant begins to remove things. Until then an abort loses nothing.
+	// When a tenant deletion starts removing data. An abort before then loses nothing.
 	HoldUntil *time.Time `json:"hold_until"`
 
-	// What is left of `matched`.
+	// Number of matched items that remain.
 	Left int64 `json:"left"`
 
-	// What matched when it began.
+	// Number of items that matched at the start.
 	Matched int64 `json:"matched"`
 
 	// Share of failures above which it pauses itself, in percent.
@@ -1952,41 +2002,41 @@ type Operation struct {
 	// Who paused it, when and why; by `operation`: it paused itself.
 	Paused *Paused `json:"paused"`
 
-	// Time in which it comes up to that; `null`: at once.
+	// Time over which the operation ramps up to `rate`; `null`: no ramp.
 	Ramp *Span `json:"ramp"`
 
-	// Most things dealt with in a second.
+	// Maximum number of items processed per second.
 	Rate int64 `json:"rate"`
 
-	// Why.
+	// The reason that the user gave.
 	Reason *string `json:"reason"`
 
-	// Why the last one was refused.
+	// The error of the last item that could not be processed.
 	Refusal *OperationObstacle `json:"refusal"`
 
-	// Things that it could not deal with.
+	// Number of items that could not be processed.
 	Refused int64 `json:"refused"`
 
-	// In a dry run, the first things that match.
+	// In a dry run, the first matching items.
 	Sample []string `json:"sample"`
 
 	// What an update changes.
 	Set *ScheduleChanges `json:"set"`
 
-	// Where it stands.
+	// The operation's state.
 	State OperationState `json:"state"`
 
-	// Tenant whose work it is about.
+	// The tenant whose work is affected.
 	Tenant string `json:"tenant"`
 
-	// The end of its range.
+	// End of a backfill's range (exclusive).
 	To *time.Time `json:"to"`
 
-	// Why it does not go on just now; it tries again by itself.
+	// Why the operation is waiting. It retries automatically.
 	WaitsFor *OperationObstacle `json:"waits_for"`
 }
 
-// OperationAction: What an operation does with everything that it finds.
+// OperationAction: The action that a bulk operation applies to each matching object.
 type OperationAction string
 
 const OperationActionReplay OperationAction = "replay"
@@ -1999,12 +2049,12 @@ const OperationActionBackfill OperationAction = "backfill"
 const OperationActionUpdateSchedules OperationAction = "update_schedules"
 const OperationActionDeleteTenant OperationAction = "delete_tenant"
 
-// OperationExecutions: What became of the executions that an operation made.
+// OperationExecutions: Counts of the executions that an operation created.
 type OperationExecutions struct {
-	// How many failed at it.
+	// Number of executions whose first attempt failed.
 	Failed int64 `json:"failed"`
 
-	// How many there are; `GET …/executions?operation=` lists them.
+	// Number of executions created. `GET …/executions?operation=` lists them.
 	Made int64 `json:"made"`
 
 	// How many are not final.
@@ -2014,8 +2064,8 @@ type OperationExecutions struct {
 	Tried int64 `json:"tried"`
 }
 
-// OperationFilter: Which work of the tenant is meant, by the same words as in lists. What is left out does not
-// count.
+// OperationFilter: Selects the tenant's work, with the same filters as list requests. Omitted fields match
+// everything.
 type OperationFilter struct {
 	// Only executions that were due at or after it.
 	DueFrom *time.Time `json:"due_from,omitempty"`
@@ -2045,17 +2095,17 @@ type OperationFilter struct {
 	State []ExecutionState `json:"state,omitempty"`
 }
 
-// OperationObstacle: Why something was not done.
+// OperationObstacle: The reason why an operation could not process an item or cannot continue.
 type OperationObstacle struct {
-	// A problem code, as the same call on one object would answer; or `executions_open`: what the operation made needs
-	// workers.
+	// The problem code that the same request on one object would return, or `executions_open` if the operation is
+	// waiting for workers to run its executions.
 	Code string `json:"code"`
 
-	// For people.
+	// A human-readable explanation.
 	Detail string `json:"detail"`
 }
 
-// OperationState: Where an operation stands.
+// OperationState: The state of an operation.
 type OperationState string
 
 const OperationStateRunning OperationState = "running"
@@ -2063,7 +2113,7 @@ const OperationStatePaused OperationState = "paused"
 const OperationStateDone OperationState = "done"
 const OperationStateAborted OperationState = "aborted"
 
-// Otherwise: What becomes of an execution whose `run_if` cannot hold any more.
+// Otherwise: What happens to an execution whose `run_if` can no longer be met.
 type Otherwise string
 
 const OtherwiseCancel Otherwise = "cancel"
@@ -2080,28 +2130,29 @@ const OverlapCancelRunning Overlap = "cancel_running"
 
 // OverlapPolicy: The overlap policy of a schedule.
 type OverlapPolicy struct {
-	// Most occurrences kept for later. For `buffer` only, where it is 10 when left out.
+	// Maximum number of occurrences kept for later. For `buffer` only, where it is 10 when left out.
 	Buffer *int64 `json:"buffer,omitempty"`
 
 	// Which one is skipped when the buffer is full. For `buffer` only, where it is `newest` when left out.
 	Drop *BufferDrop `json:"drop,omitempty"`
 
-	// Most open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`.
+	// Maximum number of open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`.
 	MaxOpen *int64 `json:"max_open,omitempty"`
 
 	// What happens to the new occurrence.
 	Policy *Overlap `json:"policy,omitempty"`
 }
 
-// Overview: Answer of `/v1/overview`.
+// Overview: Response body of `/v1/overview`.
 type Overview struct {
-	// The worst twenty.
+	// The 20 most severe problems.
 	Concerns []Concern `json:"concerns"`
 
-	// The last hour, or the time since the leader took office; `null`: the token does not reach everything.
+	// Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or
+	// queues.
 	Hour *Activity `json:"hour"`
 
-	// The same by minute, oldest first; the last one is not over.
+	// Activity by minute, oldest first. The last minute is incomplete.
 	Minutes []Activity `json:"minutes"`
 
 	// How many more were found.
@@ -2114,24 +2165,24 @@ type PastPolicy string
 const PastPolicyRun PastPolicy = "run"
 const PastPolicyReject PastPolicy = "reject"
 
-// Pause: Body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster.
+// Pause: Request body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster.
 type Pause struct {
 	// From 0s to 1d.
 	Ramp *Span `json:"ramp,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 
 	// When the pause ends by itself; not with `:resume`.
 	Until *time.Time `json:"until,omitempty"`
 }
 
-// PauseSchedule: Body of `:pause` of a schedule.
+// PauseSchedule: Request body of `:pause` of a schedule.
 type PauseSchedule struct {
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 
-	// When the pause ends by itself; left out: on resume only.
+	// When the schedule resumes automatically. If omitted, it stays paused until resumed.
 	Until *time.Time `json:"until,omitempty"`
 }
 
@@ -2140,7 +2191,7 @@ type Paused struct {
 	// Who asked: a name, `anonymous`, or `schedule` when a schedule paused itself.
 	By string `json:"by"`
 
-	// Why, in their words.
+	// The reason that the user gave.
 	Reason *string `json:"reason,omitempty"`
 
 	// When it was paused.
@@ -2164,13 +2215,13 @@ type Plan struct {
 	// Changes in all.
 	ChangeCount int64 `json:"change_count"`
 
-	// Only in the answer that creates it: the first page of its changes.
+	// The first page of changes. Present only in the response that creates the plan.
 	Changes []PlanChange `json:"changes"`
 
-	// Of a plan with more than 1,000 changes. They share its approvals, and are applied in order.
+	// The parts of a plan with more than 1,000 changes. They share its approvals and are applied in order.
 	Children []ChildPlan `json:"children"`
 
-	// Whose resources it changes.
+	// The collection that the plan changes.
 	Collection string `json:"collection"`
 
 	// Changes by action.
@@ -2182,13 +2233,14 @@ type Plan struct {
 	// It cannot be applied from then on.
 	ExpiresAt time.Time `json:"expires_at"`
 
-	// What policies say of it, the gravest first.
+	// Policy findings, most severe first.
 	Findings []PolicyFinding `json:"findings"`
 
 	// How long its deletions are held.
 	Hold Span `json:"hold"`
 
-	// Only in that answer: the first 1,000 resources that have no manifest and stay, being protected or not pruned.
+	// The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off.
+	// Present only in the response that creates the plan.
 	Kept []string `json:"kept"`
 
 	// SHA-256 of what it does.
@@ -2200,14 +2252,18 @@ type Plan struct {
 	// Version of the set of policies by which it was evaluated.
 	PolicyVersion int64 `json:"policy_version"`
 
-	// Who ended it.
+	// Who rejected the plan.
 	Rejected *Attribution `json:"rejected"`
 
 	// Where the manifests came from.
 	SourceRef *string `json:"source_ref"`
 
-	// Where it stands, by its latest evaluation.
+	// The plan's status at its latest evaluation.
 	Status PlanStatus `json:"status"`
+
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+	// write, and only if there are any.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
 // PlanChange: What a plan does to one resource.
@@ -2225,7 +2281,7 @@ type PlanChange struct {
 	Resource string `json:"resource"`
 }
 
-// PlanDecision: Body of an approval, a rejection or an apply.
+// PlanDecision: Request body of an approval, a rejection or an apply.
 type PlanDecision struct {
 	// The whole hash of the plan that was reviewed.
 	PlanHash string `json:"plan_hash"`
@@ -2249,7 +2305,7 @@ type PlanField struct {
 	Path string `json:"path"`
 }
 
-// PlanStatus: Where a plan stands.
+// PlanStatus: The status of a plan.
 type PlanStatus string
 
 const PlanStatusDraft PlanStatus = "draft"
@@ -2276,7 +2332,7 @@ type PlannedOccurrence struct {
 	NominalAt time.Time `json:"nominal_at"`
 }
 
-// PolicyFinding: What one rule says of a plan.
+// PolicyFinding: The result of checking a plan against one rule.
 type PolicyFinding struct {
 	// What is wrong.
 	Detail string `json:"detail"`
@@ -2318,19 +2374,20 @@ type PolicyRules struct {
 	// Globs that none of these may match.
 	DeniedCommands []string `json:"denied_commands,omitempty"`
 
-	// Most changes of one plan.
+	// Maximum number of changes of one plan.
 	MaxChanges *int64 `json:"max_changes,omitempty"`
 
-	// Most deletions and releases of one plan.
+	// Maximum number of deletions and releases of one plan.
 	MaxDeletes *int64 `json:"max_deletes,omitempty"`
 
-	// Most concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`.
+	// Maximum number of concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`.
 	MaxInFlight map[string]int64 `json:"max_in_flight,omitempty"`
 
-	// Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more.
+	// Maximum percentage of the collection's resources in scope that one plan can update or prune, if there are ten or
+	// more.
 	MaxPercent *int64 `json:"max_percent,omitempty"`
 
-	// Most resources in scope that one collection may have.
+	// Maximum number of resources in scope that one collection may have.
 	MaxResources *int64 `json:"max_resources,omitempty"`
 
 	// From 1s to 3650d.
@@ -2372,20 +2429,20 @@ type PolicyScope struct {
 
 // PolicySpec: The `spec` of a manifest of kind `Policy`.
 type PolicySpec struct {
-	// Until then the previous version holds; left out: it takes effect at once.
+	// When this version takes effect; the previous version applies until then. Default: at once.
 	EffectiveAt *time.Time `json:"effective_at,omitempty"`
 
-	// What must be true of them.
+	// The rules that changes in scope must satisfy.
 	Rules *PolicyRules `json:"rules,omitempty"`
 
-	// The changes that it is about; left out: all.
+	// The changes that the policy applies to. Default: all.
 	Scope *PolicyScope `json:"scope,omitempty"`
 
-	// Left out: `active`.
+	// Default: `active`.
 	Status *PolicyStatus `json:"status,omitempty"`
 }
 
-// PolicyStatus: Whether a policy counts.
+// PolicyStatus: Whether a policy is evaluated and enforced.
 type PolicyStatus string
 
 const PolicyStatusDraft PolicyStatus = "draft"
@@ -2401,7 +2458,7 @@ type PolicyVersion struct {
 	// The `name` of its manifest.
 	PolicyID string `json:"policy_id"`
 
-	// What must be true of them.
+	// The rules that changes in scope must satisfy.
 	Rules PolicyRules `json:"rules"`
 
 	// The changes that it is about.
@@ -2414,17 +2471,17 @@ type PolicyVersion struct {
 	Version int64 `json:"version"`
 }
 
-// Preference: Keeps an execution for some workers, for a time after each attempt is due. Then any worker may have
-// it.
+// Preference: Reserves an execution for preferred workers for a time after each attempt is due. After that, any
+// worker can claim it.
 type Preference struct {
-	// Labels that those workers show, 1 to 32. Default: `{}`.
+	// Labels that the preferred workers have, 1 to 32. Default: `{}`.
 	Labels map[string]string `json:"labels,omitempty"`
 
 	// From 1ms to 1d.
 	Wait *Span `json:"wait,omitempty"`
 }
 
-// Preview: Body of `schedules:preview`: a rule whose times are wanted.
+// Preview: Request body of `schedules:preview`: the rule to preview.
 type Preview struct {
 	// Occurrences strictly later than this; default: now.
 	After *time.Time `json:"after,omitempty"`
@@ -2442,7 +2499,7 @@ type Preview struct {
 	Tenant *string `json:"tenant,omitempty"`
 }
 
-// PreviewResult: Answer of `schedules:preview`: when the rule would fire, and how it was read.
+// PreviewResult: Response body of `schedules:preview`: when the rule would fire, and how it was read.
 type PreviewResult struct {
 	// The rule in words.
 	Description string `json:"description"`
@@ -2459,7 +2516,7 @@ type PreviewResult struct {
 	// Zone data release used.
 	Tzdata string `json:"tzdata"`
 
-	// What in the rule may surprise.
+	// Warnings about behaviour of the rule that may be unexpected.
 	Warnings []Warning `json:"warnings"`
 
 	// Clock changes of the zone inside the range shown; at most 20.
@@ -2481,16 +2538,16 @@ type PreviewedOccurrence struct {
 	Reason string `json:"reason"`
 }
 
-// Problem: An error answer (`application/problem+json`).
+// Problem: An error response (`application/problem+json`).
 type Problem struct {
-	// The execution in the way, for `overlap` and `unique_key_held`; for `idempotency_conflict` the one that the key's
-	// first request was answered with.
+	// The blocking execution, for `overlap` and `unique_key_held`. For `idempotency_conflict`, the execution that the
+	// key's first request returned.
 	Blocker *string `json:"blocker,omitempty"`
 
 	// One of the documented codes.
 	Code string `json:"code"`
 
-	// What is in use, or what was sent, where a limit was met.
+	// The current usage, or the value sent, when a limit was reached.
 	Current *int64 `json:"current,omitempty"`
 
 	// Revision of the object now, for `revision_mismatch` and `already_exists`.
@@ -2502,7 +2559,7 @@ type Problem struct {
 	// The places in the request that are wrong.
 	Errors []FieldError `json:"errors"`
 
-	// Value of the limit that was met.
+	// The value of the limit that was reached.
 	Limit *int64 `json:"limit,omitempty"`
 
 	// The quota that is used up, for `quota_exceeded`.
@@ -2532,7 +2589,7 @@ type ProviderInstance struct {
 	// What to do; `null`: nothing.
 	Action *string `json:"action"`
 
-	// The state of its brake; `null`: it has none.
+	// The state of the provider's circuit breaker; `null` if it has none.
 	Breaker *BrakeState `json:"breaker"`
 
 	// The `name` of its manifest.
@@ -2544,16 +2601,16 @@ type ProviderInstance struct {
 	// Name of its queue, and of the schedule of its scans in the tenant `sys`.
 	Queue string `json:"queue"`
 
-	// Those whose answer was lost, and whose outcome an observation told.
+	// Number of requests whose response was lost and whose outcome was later observed.
 	ResolvedTotal int64 `json:"resolved_total"`
 
-	// Time from these calls to these observations, in sum.
+	// Total time from those requests to their observations.
 	ResolvedTotalMS int64 `json:"resolved_total_ms"`
 
 	// Why its last scan was incomplete.
 	ScanError *string `json:"scan_error"`
 
-	// Calls that were allowed, since it was created.
+	// Number of requests authorised since the provider was created.
 	SentTotal int64 `json:"sent_total"`
 
 	// Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there.
@@ -2562,10 +2619,10 @@ type ProviderInstance struct {
 	// Its last scan was incomplete, or none was complete for three scan periods.
 	Stale bool `json:"stale"`
 
-	// Those that it throttled.
+	// Number of requests that the provider throttled.
 	ThrottledTotal int64 `json:"throttled_total"`
 
-	// What it is.
+	// The type of the provider.
 	Type ProviderType `json:"type"`
 
 	// Jobs without a manifest in its last complete scan.
@@ -2601,23 +2658,24 @@ type ProviderJob struct {
 	// Why the provider will not run it.
 	Problem *string `json:"problem,omitempty"`
 
-	// Its definition, in the form of a manifest's `spec`. In answers `null` if the token does not see payloads.
+	// The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read
+	// payloads.
 	Spec json.RawMessage `json:"spec,omitempty"`
 }
 
 // ProviderSpec: The `spec` of a manifest of kind `Provider`. Addresses and credentials are in the worker's
 // configuration, under the same name.
 type ProviderSpec struct {
-	// The brake of its queue; left out: one with the defaults.
+	// The circuit breaker of the provider's queue. Default: a circuit breaker with default settings.
 	Breaker *Brake `json:"breaker,omitempty"`
 
 	// The cluster that it is part of, for caps of policies.
 	Cluster *string `json:"cluster,omitempty"`
 
-	// Most steps at once; left out: 4.
+	// Maximum number of steps at once. Default: 4.
 	MaxInFlight *int64 `json:"max_in_flight,omitempty"`
 
-	// How many attempts may begin in a span of time; left out: no bound.
+	// How many attempts may begin in a span of time. Default: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
 	// From 1s to 1d.
@@ -2632,13 +2690,13 @@ type ProviderSpec struct {
 	// From 0s to 30d.
 	Soak *Span `json:"soak,omitempty"`
 
-	// In which it reads cron expressions; left out: UTC.
+	// The time zone in which the provider evaluates cron expressions. Default: UTC.
 	TimeZone *string `json:"time_zone,omitempty"`
 
 	// From 0s to 30d.
 	TokenTTL *Span `json:"token_ttl,omitempty"`
 
-	// What it is.
+	// The type of the provider.
 	Type *ProviderType `json:"type"`
 
 	// From 0s to 30d.
@@ -2653,7 +2711,7 @@ const ProviderTypeHTTP ProviderType = "http"
 const ProviderTypePgCron ProviderType = "pg_cron"
 const ProviderTypeCrontab ProviderType = "crontab"
 
-// PutTzdata: Body of `PUT /v1/tzdata`: a release of the IANA time zone database.
+// PutTzdata: Request body of `PUT /v1/tzdata`: a release of the IANA time zone database.
 type PutTzdata struct {
 	// Its name, such as `2026f`.
 	Release string `json:"release"`
@@ -2670,7 +2728,7 @@ const QuarantineCauseFlapping QuarantineCause = "flapping"
 const QuarantineCauseUnresolved QuarantineCause = "unresolved"
 const QuarantineCauseDrift QuarantineCause = "drift"
 
-// Queue: A named line of work, served by workers of every tenant.
+// Queue: A named queue of executions, which tenants share.
 type Queue struct {
 	// From 1s to 30d.
 	Ageing *Span `json:"ageing,omitempty"`
@@ -2678,17 +2736,17 @@ type Queue struct {
 	// Tenants that may use it; `null`: all.
 	AllowedTenants []string `json:"allowed_tenants,omitempty"`
 
-	// Settings for work that names none of its own.
+	// Default settings for submissions and schedules in this queue.
 	Defaults *QueueDefaults `json:"defaults,omitempty"`
 
-	// Most live leases; the rest waits. `null`: no bound.
+	// Maximum number of concurrent leases; other executions wait. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
 
-	// `max_leased` for each concurrency key that has none of its own. `null`: no bound.
+	// `max_leased` for each concurrency key that has none of its own. `null`: no limit.
 	MaxLeasedPerKey *int64 `json:"max_leased_per_key,omitempty"`
 
-	// Most executions that are waiting or ready; for one more, submitting is refused and an occurrence is skipped.
-	// `null`: no bound.
+	// Maximum number of waiting or ready executions. At the limit, submissions are rejected and occurrences are
+	// skipped. `null`: no limit.
 	MaxPending *int64 `json:"max_pending,omitempty"`
 
 	// Which ready execution is granted first.
@@ -2697,7 +2755,7 @@ type Queue struct {
 	// Its name; must equal the one in the path.
 	Queue *string `json:"queue,omitempty"`
 
-	// How many leases may be granted in a span of time; the rest waits. `null`: no bound.
+	// Rate limit for granting leases; other executions wait. `null`: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
 	// How long final executions are kept.
@@ -2706,23 +2764,23 @@ type Queue struct {
 	// Opaque; the ETag. Checked in a request if present.
 	Revision *string `json:"revision,omitempty"`
 
-	// What the server knows of it; ignored in a request.
+	// Current status, set by the server and ignored in requests.
 	Status *QueueStatus `json:"status,omitempty"`
 
-	// Weights of tenants in this queue, 1 to 10,000; others have their own.
+	// Weights of tenants in this queue, 1 to 10,000. Tenants not listed use their own weight.
 	Weights map[string]int64 `json:"weights,omitempty"`
 }
 
-// QueueDefaults: What a submission, or a schedule when it is written, gets for a field that it leaves out. What
-// exists does not change.
+// QueueDefaults: Defaults for fields that a submission or a schedule omits. They apply at write time, so existing
+// executions and schedules do not change.
 type QueueDefaults struct {
 	// 0 to 9; 9 goes first.
 	Priority *int64 `json:"priority,omitempty"`
 
-	// Taken as a whole, by work without any `retry`.
+	// Default retry policy. Used only if `retry` is omitted entirely; fields are not merged.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
-	// Taken as a whole, by work without any `timeouts`.
+	// Default timeouts. Used only if `timeouts` is omitted entirely; fields are not merged.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 }
 
@@ -2732,10 +2790,9 @@ type QueueOrder string
 const QueueOrderFairFirst QueueOrder = "fair_first"
 const QueueOrderPriorityFirst QueueOrder = "priority_first"
 
-// QueueRetention: How long final executions are kept at least; `null`: the cluster's default. History is dropped in
-// whole classes, so a span counts as the next of 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d and 400 d. How
-// long an execution is kept is settled when it ends: a later change, shorter or longer, does not touch what has
-// ended already.
+// QueueRetention: Minimum time to keep finished executions; `null` means the cluster's default. A duration is
+// rounded up to 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d or 400 d. Retention is fixed when an execution
+// finishes, so later changes do not affect finished executions.
 type QueueRetention struct {
 	// From 1h to 400d.
 	DeadLettered *Span `json:"dead_lettered,omitempty"`
@@ -2747,10 +2804,13 @@ type QueueRetention struct {
 	Succeeded *Span `json:"succeeded,omitempty"`
 }
 
-// QueueStats: Answer of `…/stats`: how much waits in a queue, and for how long.
+// QueueStats: Response body of `…/stats`: the size and age of a queue's backlog.
 type QueueStats struct {
 	// Open executions of all tenants.
 	Backlog Backlog `json:"backlog"`
+
+	// The queue's dead letter limit, and how many dead letters the server removed.
+	DeadLetters DeadLetterStats `json:"dead_letters"`
 
 	// Due time of the ready execution that has waited longest.
 	OldestDueAt *time.Time `json:"oldest_due_at"`
@@ -2765,12 +2825,12 @@ type QueueStats struct {
 	Tenants []TenantStats `json:"tenants"`
 }
 
-// QueueStatus: What the server knows of a queue.
+// QueueStatus: The current status of a queue.
 type QueueStatus struct {
 	// Open executions of all tenants.
 	Backlog Backlog `json:"backlog"`
 
-	// When it came into being.
+	// When the queue was created.
 	CreatedAt *time.Time `json:"created_at"`
 
 	// Who paused it, when and why; `null`: it is not paused.
@@ -2779,7 +2839,7 @@ type QueueStatus struct {
 
 // Rate: A rate: `count` grants per `per`, with at most `burst` at one instant.
 type Rate struct {
-	// Grants allowed at one instant after a rest: 1 to 1,000,000.
+	// Maximum number of grants at once after an idle period: 1 to 1,000,000.
 	Burst *int64 `json:"burst,omitempty"`
 
 	// Grants allowed in `per`: 1 to 1,000,000.
@@ -2791,7 +2851,7 @@ type Rate struct {
 
 // ReconciliationCheckpoint: What is known of a job at its provider.
 type ReconciliationCheckpoint struct {
-	// Who saw it.
+	// Version of the adapter that observed the job.
 	AdapterVersion *string `json:"adapter_version"`
 
 	// How far scans have come: when the provider's last complete one began.
@@ -2825,27 +2885,27 @@ type ReconciliationCheckpoint struct {
 	UpdatedAt *time.Time `json:"updated_at"`
 }
 
-// ReleaseItem: One lease given back; no attempt is spent.
+// ReleaseItem: One lease to release. It does not count as an attempt.
 type ReleaseItem struct {
-	// Number of the attempt, as its lease names it.
+	// The lease's attempt number.
 	Attempt int64 `json:"attempt"`
 
-	// How long it rests before it may be leased again; at most 24 h.
+	// Delay before the execution can be leased again, at most 24 h.
 	DelayMS *int64 `json:"delay_ms,omitempty"`
 
-	// Id of the execution, as its lease names it.
+	// The lease's execution id.
 	ExecutionID string `json:"execution_id"`
 
-	// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+	// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
 	FencingToken int64 `json:"fencing_token"`
 
-	// Why, in words for people; at most 1 KiB, kept with the attempt.
+	// A human-readable reason, at most 1 KiB, stored with the attempt.
 	Reason *string `json:"reason,omitempty"`
 }
 
-// ReleaseLeases: Body of `leases:release`: work that is given back.
+// ReleaseLeases: Request body of `leases:release`: work that is given back.
 type ReleaseLeases struct {
-	// What is given back, at most 1,000; each has an answer of its own.
+	// The leases to release, at most 1,000; each has its own result.
 	Leases []ReleaseItem `json:"leases"`
 
 	// Id of the worker, as in its claims.
@@ -2854,13 +2914,13 @@ type ReleaseLeases struct {
 
 // RenewItem: One lease to renew, with the progress of its work.
 type RenewItem struct {
-	// Number of the attempt, as its lease names it.
+	// The lease's attempt number.
 	Attempt int64 `json:"attempt"`
 
-	// Id of the execution, as its lease names it.
+	// The lease's execution id.
 	ExecutionID string `json:"execution_id"`
 
-	// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+	// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
 	FencingToken int64 `json:"fencing_token"`
 
 	// New length, from now on: 1 s to 24 h; `null`: as before.
@@ -2870,26 +2930,26 @@ type RenewItem struct {
 	Progress json.RawMessage `json:"progress,omitempty"`
 }
 
-// RenewLeases: Body of `leases:renew`: the worker is still at it.
+// RenewLeases: Request body of `leases:renew`, which extends leases.
 type RenewLeases struct {
-	// Leases to renew, at most 1,000; each has an answer of its own.
+	// Leases to renew, at most 1,000; each has its own result.
 	Leases []RenewItem `json:"leases"`
 
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
 }
 
-// Replay: Body of `:replay`; may be left out.
+// Replay: Request body of `:replay`; optional.
 type Replay struct {
-	// Run it once more although it was replayed; else the replay that there is answers. One that ended as
-	// `dependency_unmet` then waits for nothing.
+	// Replay the dead letter even if it was replayed before; without `force`, the response is the existing replay. With
+	// `force`, an execution that ended as `dependency_unmet` runs without waiting for its dependencies.
 	Force *bool `json:"force,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
-// ReportAction: What an item of a report says.
+// ReportAction: The outcome that a report item states.
 type ReportAction string
 
 const ReportActionComplete ReportAction = "complete"
@@ -2898,47 +2958,47 @@ const ReportActionRelease ReportAction = "release"
 
 // ReportItem: One item of a report: `action` says which of the other fields may be there.
 type ReportItem struct {
-	// What became of the work. Required.
+	// The outcome of the work. Required.
 	Action ReportAction `json:"action"`
 
-	// Number of the attempt, as its lease names it.
+	// The lease's attempt number.
 	Attempt int64 `json:"attempt"`
 
-	// For `release`: how long it rests before it may be leased again; at most 24 h.
+	// For `release`: delay before the execution can be leased again, at most 24 h.
 	DelayMS *int64 `json:"delay_ms,omitempty"`
 
 	// For `fail`: what went wrong.
 	Error *WorkerError `json:"error,omitempty"`
 
-	// Id of the execution, as its lease names it.
+	// The lease's execution id.
 	ExecutionID string `json:"execution_id"`
 
-	// Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes.
+	// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
 	FencingToken int64 `json:"fencing_token"`
 
-	// For `release`: why, in words for people; at most 1 KiB.
+	// For `release`: a human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 
 	// For `complete`: kept with the execution; at most 64 KiB.
 	Result json.RawMessage `json:"result,omitempty"`
 
-	// For `fail`: the worker's own delay, cut to `max_backoff`.
+	// For `fail`: a retry delay that overrides the retry policy's, limited to `max_backoff`.
 	RetryInMS *int64 `json:"retry_in_ms,omitempty"`
 
 	// For `fail`; `false`: dead-letter at once.
 	Retryable *bool `json:"retryable,omitempty"`
 }
 
-// ReportLeases: Body of `leases:report`: completions, failures and releases in one call.
+// ReportLeases: Request body of `leases:report`: completions, failures and releases in one request.
 type ReportLeases struct {
-	// What became of the leases, at most 1,000; each has an answer of its own.
+	// The outcomes of the leases, at most 1,000; each has its own result.
 	Leases []ReportItem `json:"leases"`
 
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
 }
 
-// ReportResult: The answer to one item of renew, complete, fail, release or report.
+// ReportResult: The result of one item in a renew, complete, fail, release or report request.
 type ReportResult struct {
 	// Number of the attempt, from the request.
 	Attempt int64 `json:"attempt"`
@@ -2964,7 +3024,7 @@ type ReportResult struct {
 	// What ended the lease. Only with `lease_lost`.
 	Reason *LostReason `json:"reason,omitempty"`
 
-	// A repeat of an accepted report. Only with `ok`.
+	// Whether this repeats a report that was already accepted. Only with `ok`.
 	Replayed *bool `json:"replayed,omitempty"`
 
 	// State of the execution now. Only with `ok`.
@@ -2974,33 +3034,33 @@ type ReportResult struct {
 	Status ReportStatus `json:"status"`
 }
 
-// ReportResults: Answer of renew, complete, fail, release and report.
+// ReportResults: Response body of renew, complete, fail, release and report requests.
 type ReportResults struct {
-	// An operator wants this worker to claim no more: finish, and sign off.
+	// An operator is draining this worker: it should stop claiming, finish its work and sign off.
 	Drain bool `json:"drain"`
 
-	// One answer for each item, in request order.
+	// One result for each item, in request order.
 	Results []ReportResult `json:"results"`
 
-	// The cluster's clock when the answer was made.
+	// The cluster's time when the response was created.
 	ServerTime *time.Time `json:"server_time"`
 }
 
-// ReportStatus: Whether a call on a lease was accepted.
+// ReportStatus: Whether a renewal or report was accepted.
 type ReportStatus string
 
 const ReportStatusOk ReportStatus = "ok"
 const ReportStatusLeaseLost ReportStatus = "lease_lost"
 
-// Reschedule: Body of `:reschedule`: exactly one of `due_at` and `delay`.
+// Reschedule: Request body of `:reschedule`: exactly one of `due_at` and `delay`.
 type Reschedule struct {
 	// From 0s to 3650d.
 	Delay *Span `json:"delay,omitempty"`
 
-	// When it may run; an instant in the past: at once.
+	// The new due time. A time in the past makes the execution due at once.
 	DueAt *time.Time `json:"due_at,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
@@ -3015,7 +3075,7 @@ const ResourceActionAbandon ResourceAction = "abandon"
 const ResourceActionPause ResourceAction = "pause"
 const ResourceActionResume ResourceAction = "resume"
 
-// ResourceHealth: Whether a resource is as its manifest says, and what to do if not.
+// ResourceHealth: Whether a resource matches its manifest, and what to do if not.
 type ResourceHealth struct {
 	// What to do; `null`: nothing.
 	Action *string `json:"action"`
@@ -3044,7 +3104,7 @@ type ResourceHealth struct {
 	// Where its manifest wants it.
 	Provider string `json:"provider"`
 
-	// Why nothing is sent for it.
+	// Why the resource is quarantined. No requests are sent for a quarantined resource.
 	Quarantine *QuarantineCause `json:"quarantine"`
 
 	// Kind and name, such as `Schedule/billing/close-day`.
@@ -3053,7 +3113,7 @@ type ResourceHealth struct {
 	// SHA-256 of the desired state.
 	SpecHash string `json:"spec_hash"`
 
-	// All of this in a word.
+	// The overall sync state.
 	Sync SyncState `json:"sync"`
 
 	// Who applied that version.
@@ -3099,16 +3159,16 @@ type ResourceOperation struct {
 	// The provider's last error; `null` also if the token does not see payloads.
 	LastError *string `json:"last_error"`
 
-	// A call was allowed, and no observation has told its outcome.
+	// Whether a request was authorised and its outcome has not been observed yet.
 	MayHaveApplied bool `json:"may_have_applied"`
 
 	// Of a move between two outside providers: due times after the cut that passed before the target was enabled.
 	Missed int64 `json:"missed"`
 
-	// Its step does not begin before: the end of a hold or a soak.
+	// The earliest start of the current step: the end of a hold or a soak period.
 	NextAt *time.Time `json:"next_at"`
 
-	// Never used again.
+	// A unique id that is never reused.
 	OperationID string `json:"operation_id"`
 
 	// The plan that wrote the version.
@@ -3129,13 +3189,13 @@ type ResourceOperation struct {
 	// The id of its resource.
 	ResourceID string `json:"resource_id"`
 
-	// The version that it brings about.
+	// The version that the operation applies.
 	ResourceVersion int64 `json:"resource_version"`
 
 	// The provider that a move leaves.
 	Source *string `json:"source"`
 
-	// Where it stands.
+	// The operation's status.
 	Status StepStatus `json:"status"`
 
 	// The present one, from 1.
@@ -3144,7 +3204,7 @@ type ResourceOperation struct {
 	// In order.
 	Steps []StepKind `json:"steps"`
 
-	// It is a move that `undo` can turn round; everything else goes back by a rollback.
+	// Whether this is a move that `undo` can reverse. Other operations are reverted with a rollback.
 	Undoable bool `json:"undoable"`
 }
 
@@ -3159,7 +3219,7 @@ type ResourceSpec struct {
 	// The first forced edit of this version; `null`: there was none.
 	Drift *Attribution `json:"drift"`
 
-	// It was pruned, and is deleted then.
+	// When this pruned resource will be deleted.
 	HeldUntil *time.Time `json:"held_until"`
 
 	// Hashes that were rolled back; `deleted` for a deletion.
@@ -3174,7 +3234,7 @@ type ResourceSpec struct {
 	// Kind and name, such as `Schedule/billing/close-day`.
 	Resource string `json:"resource"`
 
-	// Never used again.
+	// A unique id that is never reused.
 	ResourceID string `json:"resource_id"`
 
 	// SHA-256 of `desired_state`.
@@ -3186,11 +3246,11 @@ type ResourceSpec struct {
 	// Who applied it.
 	Updated Attribution `json:"updated"`
 
-	// Changes by plans, from 1.
+	// The version, from 1. It increases when a plan changes the resource.
 	Version int64 `json:"version"`
 }
 
-// ResumeResult: Answer of `:resume`: what became of the times of the pause.
+// ResumeResult: Response body of `:resume`: what happened to the occurrences during the pause.
 type ResumeResult struct {
 	// Executions created for the pause (with `dry_run`: that would be).
 	CaughtUp int64 `json:"caught_up"`
@@ -3202,15 +3262,15 @@ type ResumeResult struct {
 	Skipped int64 `json:"skipped"`
 }
 
-// ResumeSchedule: Body of `:resume` of a schedule.
+// ResumeSchedule: Request body of `:resume` of a schedule.
 type ResumeSchedule struct {
-	// What is caught up of the pause.
+	// Which occurrences missed during the pause to run.
 	CatchUp *CatchUp `json:"catch_up,omitempty"`
 
-	// Most executions created for the pause, 1 to 60; for `catch_up: all`.
+	// Maximum number of executions created for the pause, 1 to 60; for `catch_up: all`.
 	CatchUpMax *int64 `json:"catch_up_max,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
@@ -3232,9 +3292,9 @@ type RetryDelay struct {
 	TotalMS int64 `json:"total_ms"`
 }
 
-// RetryNow: Body of `:retry_now`; may be left out.
+// RetryNow: Request body of `:retry_now`; optional.
 type RetryNow struct {
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
@@ -3265,7 +3325,7 @@ type RetryPolicy struct {
 	NonRetryable []string `json:"non_retryable,omitempty"`
 }
 
-// RetryPreview: Body of `retries:preview`: a policy whose delays are wanted.
+// RetryPreview: Request body of `retries:preview`: a policy whose delays are wanted.
 type RetryPreview struct {
 	// How many delays to show, 1 to 1,000.
 	Count *int64 `json:"count,omitempty"`
@@ -3274,7 +3334,7 @@ type RetryPreview struct {
 	Retry *RetryPolicy `json:"retry,omitempty"`
 }
 
-// RetryPreviewResult: Answer of `retries:preview`: the pause after each failed attempt.
+// RetryPreviewResult: Response body of `retries:preview`: the pause after each failed attempt.
 type RetryPreviewResult struct {
 	// One for each failed attempt, in order; fewer than asked for when attempts run out.
 	Delays []RetryDelay `json:"delays"`
@@ -3283,34 +3343,34 @@ type RetryPreviewResult struct {
 	Retry RetryPolicy `json:"retry"`
 }
 
-// RevokeItem: One lease to take away.
+// RevokeItem: One lease to revoke.
 type RevokeItem struct {
 	// Id of the execution.
 	ExecutionID string `json:"execution_id"`
 
-	// Only if this is its token; `null`: whatever lease it has.
+	// Revoke the lease only if it has this fencing token. With `null`, revoke the execution's current lease.
 	FencingToken *int64 `json:"fencing_token,omitempty"`
 
 	// Owner of the execution.
 	Tenant *string `json:"tenant,omitempty"`
 }
 
-// RevokeLeases: Body of `leases:revoke`: an operator takes leases away. Each counts as a lease loss.
+// RevokeLeases: Request body of `leases:revoke`, with which an operator ends leases. Each counts as a lease loss.
 type RevokeLeases struct {
-	// Leases to take away, at most 1,000.
+	// Leases to revoke, at most 1,000.
 	Leases []RevokeItem `json:"leases"`
 
-	// Why: for the audit log, and kept as the error of the attempts that end.
+	// A reason for the audit log. It is also stored as the error of the attempts that end.
 	Reason *string `json:"reason,omitempty"`
 }
 
-// RevokeResult: Answer of `leases:revoke`: how many leases it ended.
+// RevokeResult: Response body of `leases:revoke`: how many leases it ended.
 type RevokeResult struct {
 	// Leases that were live and have ended.
 	Revoked int64 `json:"revoked"`
 }
 
-// Role: What a token is for. A token may have several.
+// Role: A set of permissions. A token can have several roles.
 type Role string
 
 const RoleViewer Role = "viewer"
@@ -3325,7 +3385,7 @@ type Roll string
 const RollNext Roll = "next"
 const RollPrevious Roll = "previous"
 
-// RotateToken: Body of `:rotate`: what becomes of the former secret.
+// RotateToken: Request body of `:rotate`.
 type RotateToken struct {
 	// From 0s to 30d.
 	KeepOld *Span `json:"keep_old,omitempty"`
@@ -3357,10 +3417,10 @@ type Rule struct {
 	// What happens to a local time that a clock change removes.
 	DSTGap *DSTGap `json:"dst_gap,omitempty"`
 
-	// Which pass of a local time that a clock change repeats fires.
+	// Which instance fires when a clock change makes a local time occur twice.
 	DSTOverlap *DSTOverlap `json:"dst_overlap,omitempty"`
 
-	// No occurrence after it (inclusive).
+	// The latest time of an occurrence (inclusive).
 	EndAt *time.Time `json:"end_at,omitempty"`
 
 	// From 1s to 3650d.
@@ -3375,7 +3435,7 @@ type Rule struct {
 	// From 0s to 7d.
 	Jitter *Span `json:"jitter,omitempty"`
 
-	// Most executions that the rule creates; then the schedule is completed.
+	// Maximum number of executions that the rule creates; then the schedule is completed.
 	MaxOccurrences *int64 `json:"max_occurrences,omitempty"`
 
 	// Where an occurrence on an excluded date moves; `null`: it is skipped.
@@ -3384,14 +3444,14 @@ type Rule struct {
 	// RFC 5545 recurrence text, at most 8,000 bytes.
 	Rrule *string `json:"rrule,omitempty"`
 
-	// No occurrence before it (inclusive).
+	// The earliest time of an occurrence (inclusive).
 	StartAt *time.Time `json:"start_at,omitempty"`
 
 	// IANA name of the zone in which the rule is read, such as `Europe/Berlin`.
 	TimeZone *string `json:"time_zone,omitempty"`
 }
 
-// RuleEffect: What a rule means for a plan, the gravest first.
+// RuleEffect: The effect of a rule on a plan, most severe first.
 type RuleEffect string
 
 const RuleEffectDeny RuleEffect = "deny"
@@ -3405,9 +3465,9 @@ const RunIfSucceeded RunIf = "succeeded"
 const RunIfFailed RunIf = "failed"
 const RunIfEnded RunIf = "ended"
 
-// ScanAnswer: What the server made of a scan.
+// ScanAnswer: The server's evaluation of a scan.
 type ScanAnswer struct {
-	// It moved the watermark.
+	// Whether the scan was complete and advanced the watermark.
 	Complete bool `json:"complete"`
 
 	// Resources that look changed, and are observed one by one now.
@@ -3429,8 +3489,8 @@ type ScanReport struct {
 	WorkerID string `json:"worker_id"`
 }
 
-// Schedule: A rule that produces executions. In a request only `rule` is required; what the server sets (`status`,
-// `incarnation`, `generation`) is ignored there, and `revision` is checked if present.
+// Schedule: A rule that creates executions. Only `rule` is required in a request. Fields that the server sets
+// (`status`, `incarnation`, `generation`) are ignored in requests, and `revision` is checked if present.
 type Schedule struct {
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key,omitempty"`
@@ -3438,29 +3498,28 @@ type Schedule struct {
 	// Free text, at most 1 KiB.
 	Description *string `json:"description,omitempty"`
 
-	// Accepted changes of the definition, from 1. Set by the server.
+	// Version of the definition, from 1. Set by the server.
 	Generation *int64 `json:"generation,omitempty"`
 
-	// Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic
-	// view.
+	// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
 	HTTP *HTTPCall `json:"http,omitempty"`
 
-	// Tells it from an earlier schedule of the same name. Set by the server.
+	// Distinguishes the schedule from an earlier schedule with the same name. Set by the server.
 	Incarnation *int64 `json:"incarnation,omitempty"`
 
-	// Slots of its concurrency key that a lease takes; left out: one.
+	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
 	// Name of the handler that a worker must have; default: the schedule's id.
 	Kind *string `json:"kind,omitempty"`
 
-	// Names and values to find it and its executions by, at most 32.
+	// Labels for filtering the schedule and its executions, at most 32.
 	Labels map[string]string `json:"labels,omitempty"`
 
 	// What to do with occurrences that are late, after an outage for example.
 	Misfire *MisfirePolicy `json:"misfire,omitempty"`
 
-	// What is told of it and of its executions, and to whom; empty or left out: nothing.
+	// Notifications about the schedule and its executions. None if empty or omitted.
 	Notify *Notify `json:"notify,omitempty"`
 
 	// What happens when it will never fire again.
@@ -3472,10 +3531,10 @@ type Schedule struct {
 	// What to do with a one-time instant in the past.
 	Past *PastPolicy `json:"past,omitempty"`
 
-	// Final failures in a row after which it pauses itself; `null`: never.
+	// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
 	PauseAfterFailures *int64 `json:"pause_after_failures,omitempty"`
 
-	// Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls.
+	// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
 	// Workers that get its executions first.
@@ -3484,25 +3543,27 @@ type Schedule struct {
 	// Priority of its executions, 0 to 9; 9 goes first.
 	Priority *int64 `json:"priority,omitempty"`
 
-	// Name of the queue of its executions, which comes into being when first named.
+	// The queue for the schedule's executions. A queue is created on first use.
 	Queue *string `json:"queue,omitempty"`
 
-	// Labels that a worker must show to get its executions, at most 32.
+	// Labels that a worker must have to claim the schedule's executions, at most 32.
 	Requires map[string]string `json:"requires,omitempty"`
 
 	// How often and when a failed attempt of its executions is tried again.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
-	// Opaque; the ETag. In a request: only change what still has this revision.
+	// The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+	// matches.
 	Revision *string `json:"revision,omitempty"`
 
 	// When it fires: exactly one kind of rule, and how it is read.
 	Rule Rule `json:"rule"`
 
-	// Name, unique in the tenant; must equal the one in the path. Minted by `POST` when left out.
+	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
+	// omitted.
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
-	// What the server knows of it; ignored in a request.
+	// Current status, set by the server and ignored in requests.
 	Status *ScheduleStatus `json:"status,omitempty"`
 
 	// Owner; must equal the one in the path.
@@ -3511,62 +3572,67 @@ type Schedule struct {
 	// How long its executions may take.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 
-	// `basic`: the payload was left out, so this cannot be written; read it with `?view=full`.
+	// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
 	View *View `json:"view,omitempty"`
 }
 
-// ScheduleBatch: Body of `schedules:batch`: at most 1,000, each as a `PUT` of its own (`schedule_id` required).
+// ScheduleBatch: Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`.
+// Each needs a `schedule_id`.
 type ScheduleBatch struct {
 	// The schedules, at most 1,000.
 	Items []Schedule `json:"items"`
 }
 
-// ScheduleBatchResult: Answer of `schedules:batch`; each schedule has a result of its own.
+// ScheduleBatchResult: Response body of `schedules:batch`; each schedule has a result of its own.
 type ScheduleBatchResult struct {
 	// One for each schedule, in request order.
 	Items []ScheduleResult `json:"items"`
+
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+	// write, and only if there are any.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
-// ScheduleChanges: Settings that each schedule gets. What is left out stays as it is.
+// ScheduleChanges: Settings to apply to each schedule. Omitted fields stay unchanged.
 type ScheduleChanges struct {
 	// 0 to 9; 9 goes first.
 	Priority *int64 `json:"priority,omitempty"`
 
-	// Its queue; open executions that no worker has move with it.
+	// The new queue. Open executions that are not leased move to it too.
 	Queue *string `json:"queue,omitempty"`
 
-	// Replaces the whole policy: what is left out of it becomes the default.
+	// Replaces the whole retry policy; omitted fields take their defaults.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
 	// Replaces all time-outs.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 }
 
-// ScheduleDay: What became of the executions of a schedule that were due on one day.
+// ScheduleDay: The outcomes of a schedule's executions that were due on one day.
 type ScheduleDay struct {
-	// Those that somebody, or the overlap policy, cancelled.
+	// Executions that a user or the overlap policy cancelled.
 	Cancelled int64 `json:"cancelled"`
 
 	// The day in UTC, as `2026-03-29`.
 	Date string `json:"date"`
 
-	// Those that were dead-lettered or expired.
+	// Executions that were dead-lettered or expired.
 	Failed int64 `json:"failed"`
 
-	// Those that ended well.
+	// Executions that succeeded.
 	Succeeded int64 `json:"succeeded"`
 
-	// The longest that one of them waited for its first lease.
+	// The longest time that an execution waited for its first lease.
 	WorstLatenessMS int64 `json:"worst_lateness_ms"`
 }
 
-// ScheduleDays: Answer of `schedules/{schedule}/days`.
+// ScheduleDays: Response body of `schedules/{schedule}/days`.
 type ScheduleDays struct {
 	// The last 35 days, oldest first; the last one is today.
 	Days []ScheduleDay `json:"days"`
 }
 
-// SchedulePatch: A merge patch of `Schedule`: what is left out stays as it is.
+// SchedulePatch: A merge patch of `Schedule`. Omitted fields stay unchanged.
 type SchedulePatch struct {
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key,omitempty"`
@@ -3574,29 +3640,28 @@ type SchedulePatch struct {
 	// Free text, at most 1 KiB.
 	Description *string `json:"description,omitempty"`
 
-	// Accepted changes of the definition, from 1. Set by the server.
+	// Version of the definition, from 1. Set by the server.
 	Generation *int64 `json:"generation,omitempty"`
 
-	// Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic
-	// view.
+	// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
 	HTTP *HTTPCall `json:"http,omitempty"`
 
-	// Tells it from an earlier schedule of the same name. Set by the server.
+	// Distinguishes the schedule from an earlier schedule with the same name. Set by the server.
 	Incarnation *int64 `json:"incarnation,omitempty"`
 
-	// Slots of its concurrency key that a lease takes; left out: one.
+	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
 	// Name of the handler that a worker must have; default: the schedule's id.
 	Kind *string `json:"kind,omitempty"`
 
-	// Names and values to find it and its executions by, at most 32.
+	// Labels for filtering the schedule and its executions, at most 32.
 	Labels map[string]string `json:"labels,omitempty"`
 
 	// What to do with occurrences that are late, after an outage for example.
 	Misfire *MisfirePolicy `json:"misfire,omitempty"`
 
-	// What is told of it and of its executions, and to whom; empty or left out: nothing.
+	// Notifications about the schedule and its executions. None if empty or omitted.
 	Notify *Notify `json:"notify,omitempty"`
 
 	// What happens when it will never fire again.
@@ -3608,10 +3673,10 @@ type SchedulePatch struct {
 	// What to do with a one-time instant in the past.
 	Past *PastPolicy `json:"past,omitempty"`
 
-	// Final failures in a row after which it pauses itself; `null`: never.
+	// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
 	PauseAfterFailures *int64 `json:"pause_after_failures,omitempty"`
 
-	// Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls.
+	// The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
 	// Workers that get its executions first.
@@ -3620,25 +3685,27 @@ type SchedulePatch struct {
 	// Priority of its executions, 0 to 9; 9 goes first.
 	Priority *int64 `json:"priority,omitempty"`
 
-	// Name of the queue of its executions, which comes into being when first named.
+	// The queue for the schedule's executions. A queue is created on first use.
 	Queue *string `json:"queue,omitempty"`
 
-	// Labels that a worker must show to get its executions, at most 32.
+	// Labels that a worker must have to claim the schedule's executions, at most 32.
 	Requires map[string]string `json:"requires,omitempty"`
 
 	// How often and when a failed attempt of its executions is tried again.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
-	// Opaque; the ETag. In a request: only change what still has this revision.
+	// The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+	// matches.
 	Revision *string `json:"revision,omitempty"`
 
 	// When it fires: exactly one kind of rule, and how it is read. Default: `{}`.
 	Rule *Rule `json:"rule,omitempty"`
 
-	// Name, unique in the tenant; must equal the one in the path. Minted by `POST` when left out.
+	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
+	// omitted.
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
-	// What the server knows of it; ignored in a request.
+	// Current status, set by the server and ignored in requests.
 	Status *ScheduleStatus `json:"status,omitempty"`
 
 	// Owner; must equal the one in the path.
@@ -3647,33 +3714,33 @@ type SchedulePatch struct {
 	// How long its executions may take.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 
-	// `basic`: the payload was left out, so this cannot be written; read it with `?view=full`.
+	// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
 	View *View `json:"view,omitempty"`
 }
 
-// ScheduleResult: What became of one schedule of a batch.
+// ScheduleResult: The result for one schedule in a batch.
 type ScheduleResult struct {
-	// `created`, `updated`, `unchanged`; `null` when refused.
+	// `created`, `updated`, `unchanged`; `null` if rejected.
 	Outcome *string `json:"outcome"`
 
-	// Status and, when refused, why.
+	// The item's HTTP status, and the error if it was rejected.
 	Result ItemStatus `json:"result"`
 
-	// Its revision after the write; `null` when refused.
+	// Its revision after the write; `null` if rejected.
 	Revision *string `json:"revision"`
 
 	// Name of the schedule.
 	ScheduleID *string `json:"schedule_id"`
 }
 
-// ScheduleState: Where a schedule stands.
+// ScheduleState: The state of a schedule.
 type ScheduleState string
 
 const ScheduleStateActive ScheduleState = "active"
 const ScheduleStatePaused ScheduleState = "paused"
 const ScheduleStateCompleted ScheduleState = "completed"
 
-// ScheduleStatus: What the server knows of a schedule.
+// ScheduleStatus: The current status of a schedule.
 type ScheduleStatus struct {
 	// When it was completed.
 	CompletedAt *time.Time `json:"completed_at"`
@@ -3687,7 +3754,7 @@ type ScheduleStatus struct {
 	// Final failures since the last success.
 	FailuresInRow int64 `json:"failures_in_row"`
 
-	// How the execution that ended last ended.
+	// The outcome of the most recently finished execution.
 	Last *LastOutcome `json:"last"`
 
 	// The next occurrence; `null`: none is planned.
@@ -3708,17 +3775,17 @@ type ScheduleStatus struct {
 	// How its executions ended, and how many nominal times were skipped, since its creation.
 	Totals Totals `json:"totals"`
 
-	// The next five occurrences, in the answer to a dry run only.
+	// The next five occurrences. Present only in the response to a dry run.
 	Upcoming []NextOccurrence `json:"upcoming,omitempty"`
 
 	// Last change of the definition.
 	UpdatedAt *time.Time `json:"updated_at"`
 
-	// What in its rule may surprise.
+	// Warnings about behaviour of the rule that may be unexpected.
 	Warnings []Warning `json:"warnings"`
 }
 
-// SendOutcome: What came of a call to a provider.
+// SendOutcome: The outcome of a request to a provider.
 type SendOutcome string
 
 const SendOutcomeUnknown SendOutcome = "unknown"
@@ -3727,9 +3794,9 @@ const SendOutcomeRejected SendOutcome = "rejected"
 const SendOutcomeThrottled SendOutcome = "throttled"
 const SendOutcomeSuperseded SendOutcome = "superseded"
 
-// SendResult: What came of one call.
+// SendResult: The outcome of one request to a provider.
 type SendResult struct {
-	// The provider's answer, or the error. The audit log gets only its hash.
+	// The provider's response or error. The audit log stores only its hash.
 	Detail *string `json:"detail,omitempty"`
 
 	// If in doubt, `unknown`.
@@ -3738,13 +3805,14 @@ type SendResult struct {
 	// The provider's id of the request.
 	RequestID *string `json:"request_id,omitempty"`
 
-	// With `throttled`: the whole provider rests so long, at most an hour. Left out: only this step waits.
+	// With `throttled`: how long to pause all requests to the provider, at most an hour. If omitted, only this step
+	// waits.
 	RetryAfterMS *int64 `json:"retry_after_ms,omitempty"`
 }
 
-// SignedOff: Answer to a sign-off.
+// SignedOff: The response to a worker's sign-off.
 type SignedOff struct {
-	// Leases given back; they spend no attempt.
+	// Number of leases released. They do not count as attempts.
 	Released int64 `json:"released"`
 
 	// Id of the worker.
@@ -3766,13 +3834,13 @@ const SkipReasonSuperseded SkipReason = "superseded"
 // months. A day is 24 hours.
 type Span string
 
-// SteerOperation: Body of `:pause`, `:resume` and `:abort` of an operation; may be left out.
+// SteerOperation: Request body of `:pause`, `:resume` and `:abort` of an operation; optional.
 type SteerOperation struct {
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
-// SteerResource: Body of `:steer` of a resource.
+// SteerResource: Request body of `:steer` of a resource.
 type SteerResource struct {
 	// What to do.
 	Action *ResourceAction `json:"action"`
@@ -3780,7 +3848,7 @@ type SteerResource struct {
 	// Why, for the audit log.
 	Reason *string `json:"reason,omitempty"`
 
-	// When a `pause` ends; left out: in 24 h.
+	// When a `pause` ends. Default: in 24 h.
 	Until *time.Time `json:"until,omitempty"`
 }
 
@@ -3829,14 +3897,14 @@ type StepReport struct {
 	// The lease of the step.
 	Lease LeaseRef `json:"lease"`
 
-	// In the second report: what came of the call before this observation.
+	// In the second report: the outcome of the request that preceded this observation.
 	Sent *SendResult `json:"sent,omitempty"`
 
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
 }
 
-// StepStatus: Where an operation on a resource stands.
+// StepStatus: The status of an operation on a resource.
 type StepStatus string
 
 const StepStatusQueued StepStatus = "queued"
@@ -3861,11 +3929,16 @@ type SubmitBatch struct {
 type SubmitBatchResult struct {
 	// One result for each submission, in request order.
 	Items []SubmitResult `json:"items"`
+
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+	// write, and only if there are any.
+	Warnings []Warning `json:"warnings,omitempty"`
 }
 
-// SubmitExecution: Work submitted directly. Only `kind` or `http` is required.
+// SubmitExecution: A request to create an execution. Only `kind` or `http` is required.
 type SubmitExecution struct {
-	// Ids of executions of the tenant that must end first. They must exist, or stand earlier in the same batch.
+	// Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same
+	// batch.
 	After []string `json:"after,omitempty"`
 
 	// Limits how many executions with the same key run together in the tenant.
@@ -3874,28 +3947,28 @@ type SubmitExecution struct {
 	// From 0s to 3650d.
 	Delay *Span `json:"delay,omitempty"`
 
-	// When it may run; default: now. Not together with `delay`.
+	// When the execution is due. Default: now. Cannot be combined with `delay`.
 	DueAt *time.Time `json:"due_at,omitempty"`
 
-	// Chosen id, unique in the tenant; left out: minted.
+	// The execution's id, unique in the tenant. Generated if omitted.
 	ExecutionID *string `json:"execution_id,omitempty"`
 
-	// Instead of `kind` and `payload`: an HTTP call, which a node makes.
+	// An HTTP request for a node to send, instead of `kind` and `payload`.
 	HTTP *HTTPCall `json:"http,omitempty"`
 
-	// Slots of its concurrency key that a lease takes; left out: one.
+	// Number of slots of the concurrency key that one lease uses. Default: 1.
 	KeySlots *int64 `json:"key_slots,omitempty"`
 
 	// Name of the handler that a worker must have; 1 to 128 characters.
 	Kind *string `json:"kind,omitempty"`
 
-	// Names and values to find it by, at most 32.
+	// Labels for filtering executions, at most 32.
 	Labels map[string]string `json:"labels,omitempty"`
 
-	// What is told of its end, and to whom.
+	// Notifications to send when the execution finishes.
 	Notify *Notify `json:"notify,omitempty"`
 
-	// What becomes of it if they end differently: `cancel` (if left out) or `dead_letter`.
+	// What happens to this execution if `run_if` is not met: `cancel` (default) or `dead_letter`.
 	Otherwise *Otherwise `json:"otherwise,omitempty"`
 
 	// What to do with a `due_at` in the past.
@@ -3904,31 +3977,33 @@ type SubmitExecution struct {
 	// Given to the worker; at most 256 KiB.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
-	// Workers that get it first.
+	// Workers that get the first chance to claim the execution.
 	Prefers *Preference `json:"prefers,omitempty"`
 
 	// 0 to 9; 9 goes first.
 	Priority *int64 `json:"priority,omitempty"`
 
-	// Name of its queue, which comes into being when first named.
+	// Name of the queue. A queue is created on first use.
 	Queue *string `json:"queue,omitempty"`
 
-	// Labels that a worker must show to get it, at most 32.
+	// Labels that a worker must have to claim the execution, at most 32.
 	Requires map[string]string `json:"requires,omitempty"`
 
 	// How often and when a failed attempt is tried again.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 
-	// How they must end: all `succeeded` (if left out), one at least `failed`, or all `ended` in any way.
+	// How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in
+	// any state.
 	RunIf *RunIf `json:"run_if,omitempty"`
 
-	// How long it may take.
+	// Time limits for the execution.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 
-	// At most one open with the same key.
+	// Allows at most one open execution with the same key.
 	Unique *Unique `json:"unique,omitempty"`
 
-	// `basic`: the payload was left out of what this was made from, so it is refused; read that with `?view=full`.
+	// A request with `basic` here is rejected, because it was copied from a response without the payload. Read with
+	// `?view=full` instead.
 	View *View `json:"view,omitempty"`
 }
 
@@ -3946,14 +4021,14 @@ type SubmitResult struct {
 	// `created`, `existing` or `replaced`; `null` if the item was rejected.
 	Outcome *string `json:"outcome"`
 
-	// Present and `true` if this is the stored result of an earlier request with the same idempotency key.
+	// Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result.
 	Replayed *bool `json:"replayed,omitempty"`
 
 	// The HTTP status that the item would have received alone, and the error if it was rejected.
 	Result ItemStatus `json:"result"`
 }
 
-// SyncState: Whether a resource is as its manifest says.
+// SyncState: Whether a resource matches its manifest.
 type SyncState string
 
 const SyncStateInSync SyncState = "in_sync"
@@ -3969,31 +4044,32 @@ const SyncStateStale SyncState = "stale"
 
 // Tenant: An isolation and quota boundary.
 type Tenant struct {
-	// Most live leases; the rest waits. `null`: no bound.
+	// Maximum number of concurrent leases; other executions wait. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
 
-	// Most open executions; for one more, submitting is refused and an occurrence is skipped. `null`: no bound.
+	// Maximum number of open executions. At the limit, submissions are rejected and occurrences are skipped. `null`: no
+	// limit.
 	OpenExecutionsMax *int64 `json:"open_executions_max,omitempty"`
 
-	// How many leases may be granted in a span of time; the rest waits. `null`: no bound.
+	// Rate limit for granting leases; other executions wait. `null`: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
-	// How long its final executions are kept where their queue does not say.
+	// How long to keep the tenant's finished executions if their queue sets no retention.
 	Retention *QueueRetention `json:"retention,omitempty"`
 
 	// Opaque; the ETag. Checked in a request if present.
 	Revision *string `json:"revision,omitempty"`
 
-	// Most schedules; one more is refused. `null`: no bound.
+	// Maximum number of schedules; creating more is rejected. `null`: no limit.
 	SchedulesMax *int64 `json:"schedules_max,omitempty"`
 
-	// What the server knows of it; ignored in a request.
+	// Current status, set by the server and ignored in requests.
 	Status *TenantStatus `json:"status,omitempty"`
 
 	// Its name; must equal the one in the path.
 	Tenant *string `json:"tenant,omitempty"`
 
-	// Its share of the leases in a queue, against the weights of others: 1 to 10,000.
+	// The tenant's share of a queue's leases, relative to other tenants' weights: 1 to 10,000.
 	Weight *int64 `json:"weight,omitempty"`
 }
 
@@ -4009,9 +4085,9 @@ type TenantStats struct {
 	Weight int64 `json:"weight"`
 }
 
-// TenantStatus: What the server knows of a tenant.
+// TenantStatus: The current status of a tenant.
 type TenantStatus struct {
-	// When it came into being.
+	// When the tenant was created.
 	CreatedAt *time.Time `json:"created_at"`
 
 	// The operation that is deleting it; `null`: none is.
@@ -4021,24 +4097,24 @@ type TenantStatus struct {
 	Paused *Paused `json:"paused"`
 }
 
-// TenantUsage: What a tenant uses, beside its quotas.
+// TenantUsage: A tenant's usage and quotas.
 type TenantUsage struct {
 	// Live leases of its executions.
 	Leased int64 `json:"leased"`
 
-	// Most live leases that it may have; `null`: no bound.
+	// Maximum number of live leases that it may have; `null`: no limit.
 	MaxLeased *int64 `json:"max_leased"`
 
 	// Its executions that are not final.
 	OpenExecutions int64 `json:"open_executions"`
 
-	// Most open executions that it may have; `null`: no bound.
+	// Maximum number of open executions that it may have; `null`: no limit.
 	OpenExecutionsMax *int64 `json:"open_executions_max"`
 
 	// Schedules, completed ones too.
 	Schedules int64 `json:"schedules"`
 
-	// Most schedules that it may have; `null`: no bound.
+	// Maximum number of schedules that it may have; `null`: no limit.
 	SchedulesMax *int64 `json:"schedules_max"`
 
 	// Name of the tenant.
@@ -4047,7 +4123,7 @@ type TenantUsage struct {
 
 // TestPolicy: Asks what a policy would have said of the latest plans.
 type TestPolicy struct {
-	// How many plans; left out: 20.
+	// How many plans. Default: 20.
 	Last *int64 `json:"last,omitempty"`
 
 	// It is taken as active, whatever its status. Default: `{}`.
@@ -4056,51 +4132,51 @@ type TestPolicy struct {
 
 // TestedPlan: What a policy would have said of one plan.
 type TestedPlan struct {
-	// Whose resources it changes.
+	// The collection that the plan changes.
 	Collection string `json:"collection"`
 
-	// The gravest first; none: it would have passed.
+	// Findings, most severe first. Empty if the plan would have passed.
 	Findings []PolicyFinding `json:"findings"`
 
-	// Which.
+	// Id of the plan.
 	PlanID string `json:"plan_id"`
 }
 
-// TestedPlans: Answer of a test of a policy.
+// TestedPlans: Response body of a test of a policy.
 type TestedPlans struct {
 	// Newest first.
 	Plans []TestedPlan `json:"plans"`
 }
 
-// Throttle: Limits that hold beside all others, for a time or until they are lifted. `{}` lifts them, and ends a
-// ramp.
+// Throttle: Temporary limits that apply in addition to all others, until they expire or are removed. `{}` removes
+// them and ends any ramp.
 type Throttle struct {
-	// Most live leases (of a key: slots); not for a kind. `null`: no bound.
+	// Maximum number of concurrent leases (slots, for a key). Not available for a kind. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
 
-	// How many leases may be granted in a span of time. `null`: no bound.
+	// How many leases may be granted in a span of time. `null`: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
-	// What the server knows of it; ignored in a request.
+	// Current status, set by the server and ignored in requests.
 	Status *ThrottleStatus `json:"status,omitempty"`
 
-	// When both end by themselves; `null`: never.
+	// When the throttle expires; `null`: never.
 	Until *time.Time `json:"until,omitempty"`
 }
 
-// ThrottleStatus: What the server knows of a throttle.
+// ThrottleStatus: The current status of a throttle.
 type ThrottleStatus struct {
-	// Which one; of a key `tenant/key`.
+	// Name of the object; `tenant/key` for a concurrency key.
 	Name string `json:"name"`
 
 	// When the ramp after a pause is over; `null`: there is none.
 	RampEndsAt *time.Time `json:"ramp_ends_at"`
 
-	// What it holds: `cluster`, `tenant`, `queue`, `kind` or `key`.
+	// What is throttled: `cluster`, `tenant`, `queue`, `kind` or `key`.
 	Scope string `json:"scope"`
 }
 
-// Timeouts: Bounds on how long an execution may take; the first one reached decides. `null`: no bound.
+// Timeouts: Time limits for an execution. The first one reached applies. `null`: no limit.
 type Timeouts struct {
 	// From 1ms to 400d.
 	Attempt *Span `json:"attempt,omitempty"`
@@ -4112,7 +4188,7 @@ type Timeouts struct {
 	Total *Span `json:"total,omitempty"`
 }
 
-// Token: A token as it is shown: never its secret.
+// Token: An API token, without its secret.
 type Token struct {
 	// When it was created.
 	CreatedAt *time.Time `json:"created_at"`
@@ -4123,22 +4199,22 @@ type Token struct {
 	// When it was used last, to the hour; `null`: not yet.
 	LastUsedAt *time.Time `json:"last_used_at"`
 
-	// The token that minted it, and ends it.
+	// The token that this one was derived from. This token ends when its parent does.
 	Parent *string `json:"parent"`
 
-	// It shows payloads, results, progress and errors.
+	// Whether the token can read payloads, results, progress and errors.
 	Payloads bool `json:"payloads"`
 
-	// Queues that it reaches, in the same way; `null`: all.
+	// Queues that the token can access, in the same format as `tenants`; `null` means all.
 	Queues []string `json:"queues"`
 
-	// What it is for.
+	// The token's roles.
 	Roles []Role `json:"roles"`
 
-	// Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all.
+	// Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all.
 	Tenants []string `json:"tenants"`
 
-	// Its name; the audit log knows its holder by it.
+	// The token's name, which identifies its holder in the audit log.
 	Token string `json:"token"`
 }
 
@@ -4160,48 +4236,48 @@ type Totals struct {
 	Succeeded int64 `json:"succeeded"`
 }
 
-// TransferLeadership: Body of `:transfer-leadership`: which node shall lead.
+// TransferLeadership: Request body of `:transfer-leadership`: which node shall lead.
 type TransferLeadership struct {
 	// Id of the voter that shall lead; `null`: the most advanced one.
 	To *int64 `json:"to,omitempty"`
 }
 
-// Transferred: Answer of `:transfer-leadership`: who leads now.
+// Transferred: Response body of `:transfer-leadership`: who leads now.
 type Transferred struct {
-	// Who leads, as far as the answering node knows.
+	// Who leads, as far as the responding node knows.
 	Leader *int64 `json:"leader"`
 
 	// Another node leads now.
 	Transferred bool `json:"transferred"`
 }
 
-// TriggerResult: Answer of `:trigger`: the execution that it created.
+// TriggerResult: Response body of `:trigger`: the execution that it created.
 type TriggerResult struct {
 	// The new execution; `null` in a dry run.
 	ExecutionID *string `json:"execution_id"`
 }
 
-// TriggerSchedule: Body of `:trigger`; may be left out.
+// TriggerSchedule: Request body of `:trigger`; optional.
 type TriggerSchedule struct {
-	// Instead of the schedule's overlap policy.
+	// Overrides the schedule's overlap policy for this execution.
 	Overlap *Overlap `json:"overlap,omitempty"`
 
-	// Instead of the schedule's payload; left out: the schedule's own.
+	// Overrides the schedule's payload for this execution.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
-	// Why, in words for people; at most 1 KiB.
+	// An optional human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 }
 
 // Tzdata: The zone data that the cluster plans with.
 type Tzdata struct {
-	// `null`: none was ever activated, so it is the release in the binary.
+	// When the release was activated; `null` if the cluster still uses the release built into the binary.
 	ActivatedAt *time.Time `json:"activated_at"`
 
-	// The release in the binary of the node that answers.
+	// The release built into the responding node's binary.
 	Bundled string `json:"bundled"`
 
-	// In a dry run: what the change would move.
+	// In a dry run: the schedules whose times would change.
 	Moves *Moves `json:"moves"`
 
 	// Name of the active release.
@@ -4219,7 +4295,7 @@ type Unique struct {
 	// Any text of 1 to 256 bytes.
 	Key string `json:"key"`
 
-	// What to do when an open execution holds it.
+	// What to do if an open execution already has this key.
 	OnConflict *OnConflict `json:"on_conflict,omitempty"`
 }
 
@@ -4238,13 +4314,13 @@ type Upcoming struct {
 	Tenant string `json:"tenant"`
 }
 
-// UpcomingOccurrences: Answer of `/v1/upcoming`: what comes next.
+// UpcomingOccurrences: Response body of `/v1/upcoming`: what comes next.
 type UpcomingOccurrences struct {
 	// By due time, earliest first; one for each schedule.
 	Occurrences []Upcoming `json:"occurrences"`
 }
 
-// View: How much of an object is shown. What is whole carries no mark.
+// View: How much of an object a response includes. Complete objects have no `view` field.
 type View string
 
 const ViewBasic View = "basic"
@@ -4252,13 +4328,13 @@ const ViewFull View = "full"
 
 // WaitingWork: Work that waits, with what it waits for.
 type WaitingWork struct {
-	// There may be more of them: only the head of the line was looked at.
+	// Whether `count` is a lower bound, because only the front of the queue was examined.
 	AtLeast bool `json:"at_least"`
 
 	// Concurrency key that it has.
 	ConcurrencyKey *string `json:"concurrency_key"`
 
-	// How many executions are meant.
+	// Number of executions in this entry.
 	Count int64 `json:"count"`
 
 	// Its id, for one execution.
@@ -4267,7 +4343,7 @@ type WaitingWork struct {
 	// Name of the handler that it needs.
 	Kind *string `json:"kind"`
 
-	// Labels that a worker must show to get it.
+	// Labels that a worker must have to claim the execution.
 	Requires map[string]string `json:"requires"`
 
 	// Since when the first of them has been ready.
@@ -4283,18 +4359,18 @@ type WaitingWork struct {
 	WaitingFor *ExplainedGate `json:"waiting_for"`
 }
 
-// Warning: Something in a rule that may surprise.
+// Warning: A warning about behaviour of a rule that may be unexpected.
 type Warning struct {
-	// What it is about, in snake_case.
+	// The type of the warning, in snake_case.
 	Code string `json:"code"`
 
-	// What it means, for people.
+	// A human-readable explanation.
 	Detail string `json:"detail"`
 }
 
-// Worker: A worker seen since the present leader took office.
+// Worker: A worker seen since the current leader was elected.
 type Worker struct {
-	// It was told to claim no more.
+	// Whether the worker was asked to stop claiming.
 	Draining bool `json:"draining"`
 
 	// When it first called this leader.
@@ -4312,7 +4388,7 @@ type Worker struct {
 	// Live leases it holds.
 	Leased int64 `json:"leased"`
 
-	// Its claims that wait for work now.
+	// Number of the worker's claims that are waiting for work.
 	Polling int64 `json:"polling"`
 
 	// Queues of its last claim; `*`: every queue.
@@ -4322,12 +4398,12 @@ type Worker struct {
 	WorkerID string `json:"worker_id"`
 }
 
-// WorkerError: A worker's error. Its text is cut to 16 KiB and marked.
+// WorkerError: An error reported by a worker. Text over 16 KiB is truncated and marked as such.
 type WorkerError struct {
-	// Anything more, as JSON.
+	// Further details, as JSON.
 	Details json.RawMessage `json:"details,omitempty"`
 
-	// What went wrong, for people.
+	// A human-readable error message.
 	Message *string `json:"message,omitempty"`
 
 	// What kind of error, at most 128 bytes; compared with `retry.non_retryable`.
@@ -4367,7 +4443,7 @@ type ListAuditOptions struct {
 	Until time.Time `query:"until"`
 }
 
-// ListAudit sends GET /v1/audit. Lists what people changed, newest first; records are kept for 90 days.
+// ListAudit sends GET /v1/audit. Lists audit records, newest first. Records are kept for 90 days.
 func (c Calls) ListAudit(ctx context.Context, options *ListAuditOptions) (*Page[AuditRecord], error) {
 	return fetch[Page[AuditRecord]](ctx, c, "GET", "/v1/audit", nil, options)
 }
@@ -4383,8 +4459,8 @@ type ListAuditChainOptions struct {
 	Cursor string `query:"cursor"`
 }
 
-// ListAuditChain sends GET /v1/audit/chain. The hash chain with its records, oldest link first, checked by the
-// answering node.
+// ListAuditChain sends GET /v1/audit/chain. Lists the audit log's hash chain with its records, oldest link first.
+// The responding node verifies it.
 func (c Calls) ListAuditChain(ctx context.Context, options *ListAuditChainOptions) (*Page[AuditLink], error) {
 	return fetch[Page[AuditLink]](ctx, c, "GET", "/v1/audit/chain", nil, options)
 }
@@ -4400,7 +4476,7 @@ type ListBrakesOptions struct {
 	Cursor string `query:"cursor"`
 }
 
-// ListBrakes sends GET /v1/brakes. Lists the brakes that are not off.
+// ListBrakes sends GET /v1/brakes. Lists the circuit breakers that are not off.
 func (c Calls) ListBrakes(ctx context.Context, options *ListBrakesOptions) (*Page[Brake], error) {
 	return fetch[Page[Brake]](ctx, c, "GET", "/v1/brakes", nil, options)
 }
@@ -4412,7 +4488,7 @@ type GetClusterOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetCluster sends GET /v1/cluster. The cluster as the answering node sees it.
+// GetCluster sends GET /v1/cluster. Shows the cluster's status as the responding node sees it.
 func (c Calls) GetCluster(ctx context.Context, options *GetClusterOptions) (*Cluster, error) {
 	return fetch[Cluster](ctx, c, "GET", "/v1/cluster", nil, options)
 }
@@ -4422,7 +4498,8 @@ type AddMemberOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// AddMember sends POST /v1/cluster/members. Lets an empty node join; answers when it votes.
+// AddMember sends POST /v1/cluster/members. Adds an empty node to the cluster, and responds when it has become a
+// voter.
 func (c Calls) AddMember(ctx context.Context, body AddMember, options *AddMemberOptions) (*Member, error) {
 	return fetch[Member](ctx, c, "POST", "/v1/cluster/members", body, options)
 }
@@ -4445,7 +4522,7 @@ type GetClusterThrottleOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetClusterThrottle sends GET /v1/cluster/throttle. Reads its throttle; without one it has no bounds.
+// GetClusterThrottle sends GET /v1/cluster/throttle. Reads the throttle. If none is set, it has no limits.
 func (c Calls) GetClusterThrottle(ctx context.Context, options *GetClusterThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "GET", "/v1/cluster/throttle", nil, options)
 }
@@ -4459,7 +4536,8 @@ type PutClusterThrottleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutClusterThrottle sends PUT /v1/cluster/throttle. Sets limits that may end by themselves; `{}` lifts them.
+// PutClusterThrottle sends PUT /v1/cluster/throttle. Sets a throttle: extra limits that can expire automatically.
+// `{}` removes them.
 func (c Calls) PutClusterThrottle(ctx context.Context, body Throttle, options *PutClusterThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "PUT", "/v1/cluster/throttle", body, options)
 }
@@ -4469,8 +4547,8 @@ type AcceptClockOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// AcceptClock sends POST /v1/cluster:accept-clock. Vouches for the leader's wall clock as it is now; answers when
-// time follows it.
+// AcceptClock sends POST /v1/cluster:accept-clock. Accepts the leader's current wall clock, and responds when
+// cluster time follows it.
 func (c Calls) AcceptClock(ctx context.Context, options *AcceptClockOptions) (*LeaderClock, error) {
 	return fetch[LeaderClock](ctx, c, "POST", "/v1/cluster:accept-clock", nil, options)
 }
@@ -4484,7 +4562,8 @@ type PauseClusterOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PauseCluster sends POST /v1/cluster:pause. Nothing fires or is granted until resumed.
+// PauseCluster sends POST /v1/cluster:pause. Pauses the cluster: no schedule fires and no lease is granted until it
+// is resumed.
 func (c Calls) PauseCluster(ctx context.Context, body *Pause, options *PauseClusterOptions) (*Cluster, error) {
 	return fetch[Cluster](ctx, c, "POST", "/v1/cluster:pause", body, options)
 }
@@ -4498,7 +4577,7 @@ type ResumeClusterOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// ResumeCluster sends POST /v1/cluster:resume. Fires and grants again.
+// ResumeCluster sends POST /v1/cluster:resume. Resumes firing schedules and granting leases.
 func (c Calls) ResumeCluster(ctx context.Context, body *Pause, options *ResumeClusterOptions) (*Cluster, error) {
 	return fetch[Cluster](ctx, c, "POST", "/v1/cluster:resume", body, options)
 }
@@ -4508,7 +4587,7 @@ type TakeSnapshotOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// TakeSnapshot sends POST /v1/cluster:snapshot. Takes a snapshot on the answering node and purges its log.
+// TakeSnapshot sends POST /v1/cluster:snapshot. Takes a snapshot on the responding node and purges its log.
 func (c Calls) TakeSnapshot(ctx context.Context, options *TakeSnapshotOptions) error {
 	return send(ctx, c, "POST", "/v1/cluster:snapshot", nil, options, nil)
 }
@@ -4528,8 +4607,8 @@ type AdvanceClockOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// AdvanceClock sends POST /v1/dev/clock:advance. Moves the clock of `serve --dev --clock manual`, and answers when
-// what became due has been decided (or after 10 s; with `until_idle` after 50 s).
+// AdvanceClock sends POST /v1/dev/clock:advance. Advances the clock of `serve --dev --clock manual`. Responds when
+// everything that became due has been processed, or after 10 s (50 s with `until_idle`).
 func (c Calls) AdvanceClock(ctx context.Context, body AdvanceClock, options *AdvanceClockOptions) (*ClockNow, error) {
 	return fetch[ClockNow](ctx, c, "POST", "/v1/dev/clock:advance", body, options)
 }
@@ -4635,7 +4714,8 @@ type GetForecastOptions struct {
 	Queue string `query:"queue"`
 }
 
-// GetForecast sends GET /v1/forecast. Occurrences by minute; estimated from a sample when there are many schedules.
+// GetForecast sends GET /v1/forecast. Forecasts occurrences per minute. With many schedules, the result is
+// estimated from a sample.
 func (c Calls) GetForecast(ctx context.Context, options *GetForecastOptions) (*Forecast, error) {
 	return fetch[Forecast](ctx, c, "GET", "/v1/forecast", nil, options)
 }
@@ -4663,7 +4743,7 @@ type GetKindBrakeOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetKindBrake sends GET /v1/kinds/{kind}/brake. Reads its brake; without one the mode is `off`.
+// GetKindBrake sends GET /v1/kinds/{kind}/brake. Reads the circuit breaker. If none is set, the mode is `off`.
 func (c Calls) GetKindBrake(ctx context.Context, kindID string, options *GetKindBrakeOptions) (*Brake, error) {
 	return fetch[Brake](ctx, c, "GET", at("/v1/kinds/%s/brake", kindID), nil, options)
 }
@@ -4677,7 +4757,7 @@ type PutKindBrakeOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutKindBrake sends PUT /v1/kinds/{kind}/brake. Sets its brake; mode `off` removes it.
+// PutKindBrake sends PUT /v1/kinds/{kind}/brake. Sets the circuit breaker; mode `off` removes it.
 func (c Calls) PutKindBrake(ctx context.Context, kindID string, body Brake, options *PutKindBrakeOptions) (*Brake, error) {
 	return fetch[Brake](ctx, c, "PUT", at("/v1/kinds/%s/brake", kindID), body, options)
 }
@@ -4689,7 +4769,7 @@ type GetKindThrottleOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetKindThrottle sends GET /v1/kinds/{kind}/throttle. Reads its throttle; without one it has no bounds.
+// GetKindThrottle sends GET /v1/kinds/{kind}/throttle. Reads the throttle. If none is set, it has no limits.
 func (c Calls) GetKindThrottle(ctx context.Context, kindID string, options *GetKindThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "GET", at("/v1/kinds/%s/throttle", kindID), nil, options)
 }
@@ -4703,7 +4783,8 @@ type PutKindThrottleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutKindThrottle sends PUT /v1/kinds/{kind}/throttle. Sets limits that may end by themselves; `{}` lifts them.
+// PutKindThrottle sends PUT /v1/kinds/{kind}/throttle. Sets a throttle: extra limits that can expire automatically.
+// `{}` removes them.
 func (c Calls) PutKindThrottle(ctx context.Context, kindID string, body Throttle, options *PutKindThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "PUT", at("/v1/kinds/%s/throttle", kindID), body, options)
 }
@@ -4717,7 +4798,8 @@ type PauseKindOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PauseKind sends POST /v1/kinds/{kind}:pause. Grants nothing of it, in any queue and of any tenant, until resumed.
+// PauseKind sends POST /v1/kinds/{kind}:pause. Pauses a kind: none of its executions is leased, in any queue or
+// tenant, until it is resumed.
 func (c Calls) PauseKind(ctx context.Context, kindID string, body *Pause, options *PauseKindOptions) (*KindPause, error) {
 	return fetch[KindPause](ctx, c, "POST", at("/v1/kinds/%s:pause", kindID), body, options)
 }
@@ -4741,7 +4823,7 @@ type ClaimOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// Claim sends POST /v1/leases:claim. Asks for work of several queues, in order of preference.
+// Claim sends POST /v1/leases:claim. Claims work from several queues, in order of preference.
 func (c Calls) Claim(ctx context.Context, body Claim, options *ClaimOptions) (*ClaimResult, error) {
 	return fetch[ClaimResult](ctx, c, "POST", "/v1/leases:claim", body, options)
 }
@@ -4771,7 +4853,7 @@ type ReleaseLeasesOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// ReleaseLeases sends POST /v1/leases:release. Gives leases back; no attempt is spent.
+// ReleaseLeases sends POST /v1/leases:release. Releases leases without using an attempt.
 func (c Calls) ReleaseLeases(ctx context.Context, body ReleaseLeases, options *ReleaseLeasesOptions) (*ReportResults, error) {
 	return fetch[ReportResults](ctx, c, "POST", "/v1/leases:release", body, options)
 }
@@ -4803,8 +4885,7 @@ type RevokeLeasesOptions struct {
 	Reason string `query:"reason"`
 }
 
-// RevokeLeases sends POST /v1/leases:revoke. Takes leases away at an operator's request; each counts as a lease
-// loss.
+// RevokeLeases sends POST /v1/leases:revoke. Revokes leases at an operator's request; each counts as a lease loss.
 func (c Calls) RevokeLeases(ctx context.Context, body RevokeLeases, options *RevokeLeasesOptions) (*RevokeResult, error) {
 	return fetch[RevokeResult](ctx, c, "POST", "/v1/leases:revoke", body, options)
 }
@@ -4812,7 +4893,7 @@ func (c Calls) RevokeLeases(ctx context.Context, body RevokeLeases, options *Rev
 // GetLimitsOptions has the optional parameters of [Calls.GetLimits].
 type GetLimitsOptions struct{}
 
-// GetLimits sends GET /v1/limits. Every bound and default of this contract.
+// GetLimits sends GET /v1/limits. Lists all limits and defaults of the API.
 func (c Calls) GetLimits(ctx context.Context, options *GetLimitsOptions) (*Limits, error) {
 	return fetch[Limits](ctx, c, "GET", "/v1/limits", nil, options)
 }
@@ -4830,7 +4911,8 @@ type ListOperationsOptions struct {
 	Tenant string `query:"tenant"`
 }
 
-// ListOperations sends GET /v1/operations. Lists operations, newest first; ended ones for 30 days.
+// ListOperations sends GET /v1/operations. Lists operations, newest first. Finished operations are kept for 30
+// days.
 func (c Calls) ListOperations(ctx context.Context, options *ListOperationsOptions) (*Page[Operation], error) {
 	return fetch[Page[Operation]](ctx, c, "GET", "/v1/operations", nil, options)
 }
@@ -4844,8 +4926,8 @@ type CreateOperationOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// CreateOperation sends POST /v1/operations. Does one thing to everything that matches now: replays, discards,
-// cancels, pauses, resumes, updates or deletes.
+// CreateOperation sends POST /v1/operations. Starts a bulk operation that replays, discards, cancels, pauses,
+// resumes, updates or deletes everything that currently matches.
 func (c Calls) CreateOperation(ctx context.Context, body CreateOperation, options *CreateOperationOptions) (*Operation, error) {
 	return fetch[Operation](ctx, c, "POST", "/v1/operations", body, options)
 }
@@ -4871,7 +4953,8 @@ type AbortOperationOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// AbortOperation sends POST /v1/operations/{operation}:abort. Ends it; what was done stays done.
+// AbortOperation sends POST /v1/operations/{operation}:abort. Aborts an operation. Changes already made are not
+// undone.
 func (c Calls) AbortOperation(ctx context.Context, operationID string, body *SteerOperation, options *AbortOperationOptions) (*Operation, error) {
 	return fetch[Operation](ctx, c, "POST", at("/v1/operations/%s:abort", operationID), body, options)
 }
@@ -4885,7 +4968,7 @@ type PauseOperationOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PauseOperation sends POST /v1/operations/{operation}:pause. Stops it until it is resumed.
+// PauseOperation sends POST /v1/operations/{operation}:pause. Pauses an operation until it is resumed.
 func (c Calls) PauseOperation(ctx context.Context, operationID string, body *SteerOperation, options *PauseOperationOptions) (*Operation, error) {
 	return fetch[Operation](ctx, c, "POST", at("/v1/operations/%s:pause", operationID), body, options)
 }
@@ -4899,8 +4982,8 @@ type ResumeOperationOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// ResumeOperation sends POST /v1/operations/{operation}:resume. Lets it go on where it stopped, with new canaries
-// if it has any.
+// ResumeOperation sends POST /v1/operations/{operation}:resume. Resumes an operation where it stopped, with new
+// canaries if it uses them.
 func (c Calls) ResumeOperation(ctx context.Context, operationID string, body *SteerOperation, options *ResumeOperationOptions) (*Operation, error) {
 	return fetch[Operation](ctx, c, "POST", at("/v1/operations/%s:resume", operationID), body, options)
 }
@@ -4908,7 +4991,8 @@ func (c Calls) ResumeOperation(ctx context.Context, operationID string, body *St
 // GetOverviewOptions has the optional parameters of [Calls.GetOverview].
 type GetOverviewOptions struct{}
 
-// GetOverview sends GET /v1/overview. What needs somebody, the worst first; load and lateness of the last hour.
+// GetOverview sends GET /v1/overview. Shows problems that need attention, most severe first, and the load and
+// lateness of the last hour.
 func (c Calls) GetOverview(ctx context.Context, options *GetOverviewOptions) (*Overview, error) {
 	return fetch[Overview](ctx, c, "GET", "/v1/overview", nil, options)
 }
@@ -4938,8 +5022,8 @@ type CreatePlanOptions struct {
 	Reason string `query:"reason"`
 }
 
-// CreatePlan sends POST /v1/plans. Computes the changes from a collection to its manifests, and what policies say
-// of them.
+// CreatePlan sends POST /v1/plans. Plans the changes that make a collection match its manifests, and checks them
+// against policies.
 func (c Calls) CreatePlan(ctx context.Context, body CreatePlan, options *CreatePlanOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", "/v1/plans", body, options)
 }
@@ -4980,7 +5064,7 @@ type ApplyPlanOptions struct {
 	Reason string `query:"reason"`
 }
 
-// ApplyPlan sends POST /v1/plans/{plan}:apply. Applies changes for up to five seconds; call it again while the
+// ApplyPlan sends POST /v1/plans/{plan}:apply. Applies changes for up to five seconds. Repeat the request while the
 // status is `applying`.
 func (c Calls) ApplyPlan(ctx context.Context, planID string, body PlanDecision, options *ApplyPlanOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", at("/v1/plans/%s:apply", planID), body, options)
@@ -5005,7 +5089,7 @@ type RejectPlanOptions struct {
 	Reason string `query:"reason"`
 }
 
-// RejectPlan sends POST /v1/plans/{plan}:reject. Ends a plan; what is applied of it stays.
+// RejectPlan sends POST /v1/plans/{plan}:reject. Rejects a plan. Changes already applied are not undone.
 func (c Calls) RejectPlan(ctx context.Context, planID string, body PlanDecision, options *RejectPlanOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", at("/v1/plans/%s:reject", planID), body, options)
 }
@@ -5017,7 +5101,7 @@ type CreateRollbackOptions struct {
 	Reason string `query:"reason"`
 }
 
-// CreateRollback sends POST /v1/plans:rollback. Makes a plan that goes back to earlier versions, and pins those
+// CreateRollback sends POST /v1/plans:rollback. Creates a plan that restores earlier versions and pins the versions
 // that it replaces.
 func (c Calls) CreateRollback(ctx context.Context, body CreateRollback, options *CreateRollbackOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", "/v1/plans:rollback", body, options)
@@ -5046,7 +5130,7 @@ type TestPolicyOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// TestPolicy sends POST /v1/policies:test. Says what a policy would have said of the latest plans; stores nothing.
+// TestPolicy sends POST /v1/policies:test. Tests a policy against the latest plans, without storing anything.
 func (c Calls) TestPolicy(ctx context.Context, body TestPolicy, options *TestPolicyOptions) (*TestedPlans, error) {
 	return fetch[TestedPlans](ctx, c, "POST", "/v1/policies:test", body, options)
 }
@@ -5113,8 +5197,8 @@ type DeleteQueueOptions struct {
 	IfMatch string `header:"If-Match"`
 }
 
-// DeleteQueue sends DELETE /v1/queues/{queue}. Deletes a queue that holds no open execution and that no schedule
-// names.
+// DeleteQueue sends DELETE /v1/queues/{queue}. Deletes a queue that has no open executions and that no schedule
+// uses.
 func (c Calls) DeleteQueue(ctx context.Context, queueID string, options *DeleteQueueOptions) error {
 	return send(ctx, c, "DELETE", at("/v1/queues/%s", queueID), nil, options, nil)
 }
@@ -5158,7 +5242,7 @@ type GetQueueBrakeOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetQueueBrake sends GET /v1/queues/{queue}/brake. Reads its brake; without one the mode is `off`.
+// GetQueueBrake sends GET /v1/queues/{queue}/brake. Reads the circuit breaker. If none is set, the mode is `off`.
 func (c Calls) GetQueueBrake(ctx context.Context, queueID string, options *GetQueueBrakeOptions) (*Brake, error) {
 	return fetch[Brake](ctx, c, "GET", at("/v1/queues/%s/brake", queueID), nil, options)
 }
@@ -5172,9 +5256,24 @@ type PutQueueBrakeOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutQueueBrake sends PUT /v1/queues/{queue}/brake. Sets its brake; mode `off` removes it.
+// PutQueueBrake sends PUT /v1/queues/{queue}/brake. Sets the circuit breaker; mode `off` removes it.
 func (c Calls) PutQueueBrake(ctx context.Context, queueID string, body Brake, options *PutQueueBrakeOptions) (*Brake, error) {
 	return fetch[Brake](ctx, c, "PUT", at("/v1/queues/%s/brake", queueID), body, options)
+}
+
+// PutDeadLetterLimitOptions has the optional parameters of [Calls.PutDeadLetterLimit].
+type PutDeadLetterLimitOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// PutDeadLetterLimit sends PUT /v1/queues/{queue}/dead-letter-limit. Limits the number of dead letters in a queue;
+// `{}` removes the limit. The queue's stats show it.
+func (c Calls) PutDeadLetterLimit(ctx context.Context, queueID string, body DeadLetterLimit, options *PutDeadLetterLimitOptions) (*DeadLetterLimit, error) {
+	return fetch[DeadLetterLimit](ctx, c, "PUT", at("/v1/queues/%s/dead-letter-limit", queueID), body, options)
 }
 
 // ClaimFromQueueOptions has the optional parameters of [Calls.ClaimFromQueue].
@@ -5182,7 +5281,8 @@ type ClaimFromQueueOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// ClaimFromQueue sends POST /v1/queues/{queue}/leases:claim. Asks for work of one queue, waiting for it if need be.
+// ClaimFromQueue sends POST /v1/queues/{queue}/leases:claim. Claims work from one queue, waiting for it if
+// necessary.
 func (c Calls) ClaimFromQueue(ctx context.Context, queueID string, body Claim, options *ClaimFromQueueOptions) (*ClaimResult, error) {
 	return fetch[ClaimResult](ctx, c, "POST", at("/v1/queues/%s/leases:claim", queueID), body, options)
 }
@@ -5192,7 +5292,8 @@ type ReportScanOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// ReportScan sends POST /v1/queues/{queue}/scans:report. For the worker of a provider: reports all its jobs.
+// ReportScan sends POST /v1/queues/{queue}/scans:report. Used by a provider's worker to report all of the
+// provider's jobs.
 func (c Calls) ReportScan(ctx context.Context, queueID string, body ScanReport, options *ReportScanOptions) (*ScanAnswer, error) {
 	return fetch[ScanAnswer](ctx, c, "POST", at("/v1/queues/%s/scans:report", queueID), body, options)
 }
@@ -5204,7 +5305,8 @@ type QueueStatsOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// QueueStats sends GET /v1/queues/{queue}/stats. Depth by state and tenant, and the oldest due time.
+// QueueStats sends GET /v1/queues/{queue}/stats. Shows a queue's depth by state and tenant, and its oldest due
+// time.
 func (c Calls) QueueStats(ctx context.Context, queueID string, options *QueueStatsOptions) (*QueueStats, error) {
 	return fetch[QueueStats](ctx, c, "GET", at("/v1/queues/%s/stats", queueID), nil, options)
 }
@@ -5214,8 +5316,8 @@ type ReportStepOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// ReportStep sends POST /v1/queues/{queue}/steps:report. For the worker of a provider: reports an observation, and
-// asks whether to send.
+// ReportStep sends POST /v1/queues/{queue}/steps:report. Used by a provider's worker to report an observation and
+// ask whether to send a change.
 func (c Calls) ReportStep(ctx context.Context, queueID string, body StepReport, options *ReportStepOptions) (*StepAnswer, error) {
 	return fetch[StepAnswer](ctx, c, "POST", at("/v1/queues/%s/steps:report", queueID), body, options)
 }
@@ -5227,7 +5329,7 @@ type GetQueueThrottleOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetQueueThrottle sends GET /v1/queues/{queue}/throttle. Reads its throttle; without one it has no bounds.
+// GetQueueThrottle sends GET /v1/queues/{queue}/throttle. Reads the throttle. If none is set, it has no limits.
 func (c Calls) GetQueueThrottle(ctx context.Context, queueID string, options *GetQueueThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "GET", at("/v1/queues/%s/throttle", queueID), nil, options)
 }
@@ -5241,7 +5343,8 @@ type PutQueueThrottleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutQueueThrottle sends PUT /v1/queues/{queue}/throttle. Sets limits that may end by themselves; `{}` lifts them.
+// PutQueueThrottle sends PUT /v1/queues/{queue}/throttle. Sets a throttle: extra limits that can expire
+// automatically. `{}` removes them.
 func (c Calls) PutQueueThrottle(ctx context.Context, queueID string, body Throttle, options *PutQueueThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "PUT", at("/v1/queues/%s/throttle", queueID), body, options)
 }
@@ -5249,7 +5352,8 @@ func (c Calls) PutQueueThrottle(ctx context.Context, queueID string, body Thrott
 // ExplainQueueOptions has the optional parameters of [Calls.ExplainQueue].
 type ExplainQueueOptions struct{}
 
-// ExplainQueue sends GET /v1/queues/{queue}:explain. What the ready work of a queue waits for, by what it needs.
+// ExplainQueue sends GET /v1/queues/{queue}:explain. Explains what a queue's ready executions are waiting for,
+// grouped by their requirements.
 func (c Calls) ExplainQueue(ctx context.Context, queueID string, options *ExplainQueueOptions) (*Explanation, error) {
 	return fetch[Explanation](ctx, c, "GET", at("/v1/queues/%s:explain", queueID), nil, options)
 }
@@ -5263,7 +5367,8 @@ type PauseQueueOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PauseQueue sends POST /v1/queues/{queue}:pause. Grants nothing from it until resumed.
+// PauseQueue sends POST /v1/queues/{queue}:pause. Pauses a queue: none of its executions is leased until it is
+// resumed.
 func (c Calls) PauseQueue(ctx context.Context, queueID string, body *Pause, options *PauseQueueOptions) (*Queue, error) {
 	return fetch[Queue](ctx, c, "POST", at("/v1/queues/%s:pause", queueID), body, options)
 }
@@ -5277,7 +5382,7 @@ type ResumeQueueOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// ResumeQueue sends POST /v1/queues/{queue}:resume. Grants from it again.
+// ResumeQueue sends POST /v1/queues/{queue}:resume. Resumes a paused queue.
 func (c Calls) ResumeQueue(ctx context.Context, queueID string, body *Pause, options *ResumeQueueOptions) (*Queue, error) {
 	return fetch[Queue](ctx, c, "POST", at("/v1/queues/%s:resume", queueID), body, options)
 }
@@ -5295,7 +5400,7 @@ type ListResourcesOptions struct {
 	Collection string `query:"collection"`
 }
 
-// ListResources sends GET /v1/resources. Lists what manifests manage, by kind and name.
+// ListResources sends GET /v1/resources. Lists the resources that manifests manage, by kind and name.
 func (c Calls) ListResources(ctx context.Context, options *ListResourcesOptions) (*Page[ResourceSpec], error) {
 	return fetch[Page[ResourceSpec]](ctx, c, "GET", "/v1/resources", nil, options)
 }
@@ -5319,7 +5424,7 @@ type GetResourceHealthOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetResourceHealth sends GET /v1/resources/{resource}/health. Says whether a resource is as its manifest says.
+// GetResourceHealth sends GET /v1/resources/{resource}/health. Shows whether a resource matches its manifest.
 func (c Calls) GetResourceHealth(ctx context.Context, resourceID string, options *GetResourceHealthOptions) (*ResourceHealth, error) {
 	return fetch[ResourceHealth](ctx, c, "GET", at("/v1/resources/%s/health", resourceID), nil, options)
 }
@@ -5348,8 +5453,8 @@ type AcceptDriftOptions struct {
 	Reason string `query:"reason"`
 }
 
-// AcceptDrift sends POST /v1/resources/{resource}:accept. Makes a plan by which the job as it is at its provider
-// becomes the desired state.
+// AcceptDrift sends POST /v1/resources/{resource}:accept. Creates a plan that makes the job's current state at its
+// provider the desired state.
 func (c Calls) AcceptDrift(ctx context.Context, resourceID string, options *AcceptDriftOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", at("/v1/resources/%s:accept", resourceID), nil, options)
 }
@@ -5372,7 +5477,7 @@ func (c Calls) SteerResource(ctx context.Context, resourceID string, body SteerR
 // PreviewRetriesOptions has the optional parameters of [Calls.PreviewRetries].
 type PreviewRetriesOptions struct{}
 
-// PreviewRetries sends POST /v1/retries:preview. Delays of a retry policy.
+// PreviewRetries sends POST /v1/retries:preview. Previews the delays of a retry policy.
 func (c Calls) PreviewRetries(ctx context.Context, body RetryPreview, options *PreviewRetriesOptions) (*RetryPreviewResult, error) {
 	return fetch[RetryPreviewResult](ctx, c, "POST", "/v1/retries:preview", body, options)
 }
@@ -5380,7 +5485,7 @@ func (c Calls) PreviewRetries(ctx context.Context, body RetryPreview, options *P
 // PreviewScheduleOptions has the optional parameters of [Calls.PreviewSchedule].
 type PreviewScheduleOptions struct{}
 
-// PreviewSchedule sends POST /v1/schedules:preview. Times of a rule that is not stored.
+// PreviewSchedule sends POST /v1/schedules:preview. Previews a rule without storing it.
 func (c Calls) PreviewSchedule(ctx context.Context, body Preview, options *PreviewScheduleOptions) (*PreviewResult, error) {
 	return fetch[PreviewResult](ctx, c, "POST", "/v1/schedules:preview", body, options)
 }
@@ -5414,8 +5519,8 @@ type DeleteTenantOptions struct {
 	IfMatch string `header:"If-Match"`
 }
 
-// DeleteTenant sends DELETE /v1/tenants/{tenant}. Pauses and closes a tenant now, and removes all that it has after
-// a hold. Abort the operation to keep it.
+// DeleteTenant sends DELETE /v1/tenants/{tenant}. Pauses and closes a tenant now, and deletes all its data after a
+// hold period. Abort the operation to keep the tenant.
 func (c Calls) DeleteTenant(ctx context.Context, tenantID string, options *DeleteTenantOptions) (*Operation, error) {
 	return fetch[Operation](ctx, c, "DELETE", at("/v1/tenants/%s", tenantID), nil, options)
 }
@@ -5481,7 +5586,7 @@ type DeleteCalendarOptions struct {
 	IfMatch string `header:"If-Match"`
 }
 
-// DeleteCalendar sends DELETE /v1/tenants/{tenant}/calendars/{calendar}. Deletes a calendar that no schedule names.
+// DeleteCalendar sends DELETE /v1/tenants/{tenant}/calendars/{calendar}. Deletes a calendar that no schedule uses.
 func (c Calls) DeleteCalendar(ctx context.Context, tenantID string, calendarID string, options *DeleteCalendarOptions) error {
 	return send(ctx, c, "DELETE", at("/v1/tenants/%s/calendars/%s", tenantID, calendarID), nil, options, nil)
 }
@@ -5532,8 +5637,8 @@ type ListCalendarGenerationsOptions struct {
 	Cursor string `query:"cursor"`
 }
 
-// ListCalendarGenerations sends GET /v1/tenants/{tenant}/calendars/{calendar}/generations. Its last ten
-// definitions, newest first.
+// ListCalendarGenerations sends GET /v1/tenants/{tenant}/calendars/{calendar}/generations. Lists a calendar's last
+// ten definitions, newest first.
 func (c Calls) ListCalendarGenerations(ctx context.Context, tenantID string, calendarID string, options *ListCalendarGenerationsOptions) (*Page[Calendar], error) {
 	return fetch[Page[Calendar]](ctx, c, "GET", at("/v1/tenants/%s/calendars/%s/generations", tenantID, calendarID), nil, options)
 }
@@ -5585,8 +5690,8 @@ type GroupDeadLettersOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GroupDeadLetters sends GET /v1/tenants/{tenant}/dead-letters/groups. Counts dead letters by what went wrong: how
-// many failed alike, and since when.
+// GroupDeadLetters sends GET /v1/tenants/{tenant}/dead-letters/groups. Groups dead letters by error, with each
+// group's count and earliest failure.
 func (c Calls) GroupDeadLetters(ctx context.Context, tenantID string, options *GroupDeadLettersOptions) (*DeadLetterGroups, error) {
 	return fetch[DeadLetterGroups](ctx, c, "GET", at("/v1/tenants/%s/dead-letters/groups", tenantID), nil, options)
 }
@@ -5615,8 +5720,8 @@ type ReplayDeadLettersOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// ReplayDeadLetters sends POST /v1/tenants/{tenant}/dead-letters:replay. Runs dead letters again: up to 1,000 by
-// id, or all that match.
+// ReplayDeadLetters sends POST /v1/tenants/{tenant}/dead-letters:replay. Replays dead letters: up to 1,000 by id,
+// or all that match a filter.
 func (c Calls) ReplayDeadLetters(ctx context.Context, tenantID string, body DeadLetterChoice, options *ReplayDeadLettersOptions) (*DeadLetterResults, error) {
 	return fetch[DeadLetterResults](ctx, c, "POST", at("/v1/tenants/%s/dead-letters:replay", tenantID), body, options)
 }
@@ -5668,6 +5773,8 @@ type SubmitExecutionOptions struct {
 	DryRun bool `query:"dry_run"`
 
 	Reason string `query:"reason"`
+
+	KeepLatest bool `query:"keep_latest"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 
@@ -5721,7 +5828,8 @@ type CancelExecutionOptions struct {
 	IfMatch string `header:"If-Match"`
 }
 
-// CancelExecution sends POST /v1/tenants/{tenant}/executions/{execution}:cancel. Asks for the end of an execution.
+// CancelExecution sends POST /v1/tenants/{tenant}/executions/{execution}:cancel. Cancels an execution, or asks its
+// worker to stop.
 func (c Calls) CancelExecution(ctx context.Context, tenantID string, executionID string, body *Cancel, options *CancelExecutionOptions) (*CancelResult, error) {
 	return fetch[CancelResult](ctx, c, "POST", at("/v1/tenants/%s/executions/%s:cancel", tenantID, executionID), body, options)
 }
@@ -5729,8 +5837,8 @@ func (c Calls) CancelExecution(ctx context.Context, tenantID string, executionID
 // ExplainExecutionOptions has the optional parameters of [Calls.ExplainExecution].
 type ExplainExecutionOptions struct{}
 
-// ExplainExecution sends GET /v1/tenants/{tenant}/executions/{execution}:explain. What an execution waits for:
-// every gate on its way, who shut it, since when, and when it opens.
+// ExplainExecution sends GET /v1/tenants/{tenant}/executions/{execution}:explain. Explains what an execution is
+// waiting for: each gate, who closed it and when, and when it opens.
 func (c Calls) ExplainExecution(ctx context.Context, tenantID string, executionID string, options *ExplainExecutionOptions) (*Explanation, error) {
 	return fetch[Explanation](ctx, c, "GET", at("/v1/tenants/%s/executions/%s:explain", tenantID, executionID), nil, options)
 }
@@ -5779,7 +5887,7 @@ type RetryExecutionNowOptions struct {
 }
 
 // RetryExecutionNow sends POST /v1/tenants/{tenant}/executions/{execution}:retry_now. Ends a backoff or delay
-// early; one that may run already, or does, stays as it is.
+// early. An execution that is already ready or running is unchanged.
 func (c Calls) RetryExecutionNow(ctx context.Context, tenantID string, executionID string, body *RetryNow, options *RetryExecutionNowOptions) (*Execution, error) {
 	return fetch[Execution](ctx, c, "POST", at("/v1/tenants/%s/executions/%s:retry_now", tenantID, executionID), body, options)
 }
@@ -5789,6 +5897,8 @@ type SubmitExecutionsOptions struct {
 	DryRun bool `query:"dry_run"`
 
 	Reason string `query:"reason"`
+
+	KeepLatest bool `query:"keep_latest"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
 
@@ -5851,7 +5961,8 @@ type GetKeyBrakeOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetKeyBrake sends GET /v1/tenants/{tenant}/keys/{key}/brake. Reads its brake; without one the mode is `off`.
+// GetKeyBrake sends GET /v1/tenants/{tenant}/keys/{key}/brake. Reads the circuit breaker. If none is set, the mode
+// is `off`.
 func (c Calls) GetKeyBrake(ctx context.Context, tenantID string, keyID string, options *GetKeyBrakeOptions) (*Brake, error) {
 	return fetch[Brake](ctx, c, "GET", at("/v1/tenants/%s/keys/%s/brake", tenantID, keyID), nil, options)
 }
@@ -5865,7 +5976,7 @@ type PutKeyBrakeOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutKeyBrake sends PUT /v1/tenants/{tenant}/keys/{key}/brake. Sets its brake; mode `off` removes it.
+// PutKeyBrake sends PUT /v1/tenants/{tenant}/keys/{key}/brake. Sets the circuit breaker; mode `off` removes it.
 func (c Calls) PutKeyBrake(ctx context.Context, tenantID string, keyID string, body Brake, options *PutKeyBrakeOptions) (*Brake, error) {
 	return fetch[Brake](ctx, c, "PUT", at("/v1/tenants/%s/keys/%s/brake", tenantID, keyID), body, options)
 }
@@ -5877,8 +5988,8 @@ type GetKeyThrottleOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetKeyThrottle sends GET /v1/tenants/{tenant}/keys/{key}/throttle. Reads its throttle; without one it has no
-// bounds.
+// GetKeyThrottle sends GET /v1/tenants/{tenant}/keys/{key}/throttle. Reads the throttle. If none is set, it has no
+// limits.
 func (c Calls) GetKeyThrottle(ctx context.Context, tenantID string, keyID string, options *GetKeyThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "GET", at("/v1/tenants/%s/keys/%s/throttle", tenantID, keyID), nil, options)
 }
@@ -5892,8 +6003,8 @@ type PutKeyThrottleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutKeyThrottle sends PUT /v1/tenants/{tenant}/keys/{key}/throttle. Sets limits that may end by themselves; `{}`
-// lifts them.
+// PutKeyThrottle sends PUT /v1/tenants/{tenant}/keys/{key}/throttle. Sets a throttle: extra limits that can expire
+// automatically. `{}` removes them.
 func (c Calls) PutKeyThrottle(ctx context.Context, tenantID string, keyID string, body Throttle, options *PutKeyThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "PUT", at("/v1/tenants/%s/keys/%s/throttle", tenantID, keyID), body, options)
 }
@@ -5907,7 +6018,8 @@ type PauseKeyOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PauseKey sends POST /v1/tenants/{tenant}/keys/{key}:pause. Grants nothing of it, in any queue, until resumed.
+// PauseKey sends POST /v1/tenants/{tenant}/keys/{key}:pause. Pauses a concurrency key: none of its executions is
+// leased, in any queue, until it is resumed.
 func (c Calls) PauseKey(ctx context.Context, tenantID string, keyID string, body *Pause, options *PauseKeyOptions) (*KeyLimits, error) {
 	return fetch[KeyLimits](ctx, c, "POST", at("/v1/tenants/%s/keys/%s:pause", tenantID, keyID), body, options)
 }
@@ -5944,6 +6056,8 @@ type ListSchedulesOptions struct {
 
 	Prefix string `query:"prefix"`
 
+	Contains string `query:"contains"`
+
 	Queue string `query:"queue"`
 
 	Kind string `query:"kind"`
@@ -5967,7 +6081,7 @@ type CreateScheduleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// CreateSchedule sends POST /v1/tenants/{tenant}/schedules. Creates a schedule; its name is minted when left out.
+// CreateSchedule sends POST /v1/tenants/{tenant}/schedules. Creates a schedule. Its name is generated if omitted.
 func (c Calls) CreateSchedule(ctx context.Context, tenantID string, body Schedule, options *CreateScheduleOptions) (*Schedule, error) {
 	return fetch[Schedule](ctx, c, "POST", at("/v1/tenants/%s/schedules", tenantID), body, options)
 }
@@ -5978,6 +6092,8 @@ type DeleteScheduleOptions struct {
 
 	Reason string `query:"reason"`
 
+	CancelOpen string `query:"cancel_open"`
+
 	Force bool `query:"force"`
 
 	IdempotencyKey string `header:"Idempotency-Key"`
@@ -5986,7 +6102,7 @@ type DeleteScheduleOptions struct {
 }
 
 // DeleteSchedule sends DELETE /v1/tenants/{tenant}/schedules/{schedule}. Deletes a schedule; its open executions
-// stay.
+// stay unless `cancel_open` is given.
 func (c Calls) DeleteSchedule(ctx context.Context, tenantID string, scheduleID string, options *DeleteScheduleOptions) error {
 	return send(ctx, c, "DELETE", at("/v1/tenants/%s/schedules/%s", tenantID, scheduleID), nil, options, nil)
 }
@@ -6020,8 +6136,8 @@ type PatchScheduleOptions struct {
 	IfMatch string `header:"If-Match"`
 }
 
-// PatchSchedule sends PATCH /v1/tenants/{tenant}/schedules/{schedule}. Changes a schedule by a JSON merge patch
-// (RFC 7396) of what GET answers.
+// PatchSchedule sends PATCH /v1/tenants/{tenant}/schedules/{schedule}. Updates a schedule with a JSON merge patch
+// (RFC 7396) of its GET representation.
 func (c Calls) PatchSchedule(ctx context.Context, tenantID string, scheduleID string, body any, options *PatchScheduleOptions) (*Schedule, error) {
 	return fetch[Schedule](ctx, c, "PATCH", at("/v1/tenants/%s/schedules/%s", tenantID, scheduleID), body, options)
 }
@@ -6056,8 +6172,8 @@ type ScheduleDaysOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// ScheduleDays sends GET /v1/tenants/{tenant}/schedules/{schedule}/days. How its executions ended on each of the
-// last 35 days.
+// ScheduleDays sends GET /v1/tenants/{tenant}/schedules/{schedule}/days. Counts a schedule's execution outcomes for
+// each of the last 35 days.
 func (c Calls) ScheduleDays(ctx context.Context, tenantID string, scheduleID string, options *ScheduleDaysOptions) (*ScheduleDays, error) {
 	return fetch[ScheduleDays](ctx, c, "GET", at("/v1/tenants/%s/schedules/%s/days", tenantID, scheduleID), nil, options)
 }
@@ -6075,8 +6191,8 @@ type ListGenerationsOptions struct {
 	View string `query:"view"`
 }
 
-// ListGenerations sends GET /v1/tenants/{tenant}/schedules/{schedule}/generations. The definitions of a schedule,
-// newest first: the present one and the 99 before it.
+// ListGenerations sends GET /v1/tenants/{tenant}/schedules/{schedule}/generations. Lists a schedule's current
+// definition and the 99 before it, newest first.
 func (c Calls) ListGenerations(ctx context.Context, tenantID string, scheduleID string, options *ListGenerationsOptions) (*Page[Generation], error) {
 	return fetch[Page[Generation]](ctx, c, "GET", at("/v1/tenants/%s/schedules/%s/generations", tenantID, scheduleID), nil, options)
 }
@@ -6107,8 +6223,8 @@ type ListOccurrencesOptions struct {
 	Cursor string `query:"cursor"`
 }
 
-// ListOccurrences sends GET /v1/tenants/{tenant}/schedules/{schedule}/occurrences. The ledger: what became of each
-// nominal time, newest first.
+// ListOccurrences sends GET /v1/tenants/{tenant}/schedules/{schedule}/occurrences. Lists a schedule's history: the
+// outcome of each occurrence, newest first.
 func (c Calls) ListOccurrences(ctx context.Context, tenantID string, scheduleID string, options *ListOccurrencesOptions) (*Page[OccurrenceRecord], error) {
 	return fetch[Page[OccurrenceRecord]](ctx, c, "GET", at("/v1/tenants/%s/schedules/%s/occurrences", tenantID, scheduleID), nil, options)
 }
@@ -6119,11 +6235,13 @@ type BackfillScheduleOptions struct {
 
 	Reason string `query:"reason"`
 
+	SkipSucceeded bool `query:"skip_succeeded"`
+
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// BackfillSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:backfill. Runs the nominal times of a past
-// range, as an operation.
+// BackfillSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:backfill. Starts a backfill operation that
+// runs the occurrences of a past time range.
 func (c Calls) BackfillSchedule(ctx context.Context, tenantID string, scheduleID string, body Backfill, options *BackfillScheduleOptions) (*Operation, error) {
 	return fetch[Operation](ctx, c, "POST", at("/v1/tenants/%s/schedules/%s:backfill", tenantID, scheduleID), body, options)
 }
@@ -6131,8 +6249,8 @@ func (c Calls) BackfillSchedule(ctx context.Context, tenantID string, scheduleID
 // ExplainScheduleOptions has the optional parameters of [Calls.ExplainSchedule].
 type ExplainScheduleOptions struct{}
 
-// ExplainSchedule sends GET /v1/tenants/{tenant}/schedules/{schedule}:explain. Why a schedule fires or does not,
-// what its next occurrence will meet, and what its open executions wait for.
+// ExplainSchedule sends GET /v1/tenants/{tenant}/schedules/{schedule}:explain. Explains whether a schedule fires,
+// what will block its next occurrence, and what its open executions are waiting for.
 func (c Calls) ExplainSchedule(ctx context.Context, tenantID string, scheduleID string, options *ExplainScheduleOptions) (*Explanation, error) {
 	return fetch[Explanation](ctx, c, "GET", at("/v1/tenants/%s/schedules/%s:explain", tenantID, scheduleID), nil, options)
 }
@@ -6148,7 +6266,7 @@ type PauseScheduleOptions struct {
 	IfMatch string `header:"If-Match"`
 }
 
-// PauseSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:pause. Stops firing until resumed.
+// PauseSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:pause. Pauses a schedule until it is resumed.
 func (c Calls) PauseSchedule(ctx context.Context, tenantID string, scheduleID string, body *PauseSchedule, options *PauseScheduleOptions) (*Schedule, error) {
 	return fetch[Schedule](ctx, c, "POST", at("/v1/tenants/%s/schedules/%s:pause", tenantID, scheduleID), body, options)
 }
@@ -6164,8 +6282,8 @@ type ResumeScheduleOptions struct {
 	IfMatch string `header:"If-Match"`
 }
 
-// ResumeSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:resume. Fires again; a pause is caught up
-// only when asked for.
+// ResumeSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:resume. Resumes a schedule. Occurrences
+// missed during the pause run only if requested.
 func (c Calls) ResumeSchedule(ctx context.Context, tenantID string, scheduleID string, body *ResumeSchedule, options *ResumeScheduleOptions) (*ResumeResult, error) {
 	return fetch[ResumeResult](ctx, c, "POST", at("/v1/tenants/%s/schedules/%s:resume", tenantID, scheduleID), body, options)
 }
@@ -6179,8 +6297,8 @@ type TriggerScheduleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// TriggerSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:trigger. Creates an execution now, beside
-// the rule.
+// TriggerSchedule sends POST /v1/tenants/{tenant}/schedules/{schedule}:trigger. Runs a schedule now, in addition to
+// its regular occurrences.
 func (c Calls) TriggerSchedule(ctx context.Context, tenantID string, scheduleID string, body *TriggerSchedule, options *TriggerScheduleOptions) (*TriggerResult, error) {
 	return fetch[TriggerResult](ctx, c, "POST", at("/v1/tenants/%s/schedules/%s:trigger", tenantID, scheduleID), body, options)
 }
@@ -6194,8 +6312,8 @@ type PutSchedulesOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutSchedules sends POST /v1/tenants/{tenant}/schedules:batch. Creates or replaces up to 1,000 schedules, each on
-// its own.
+// PutSchedules sends POST /v1/tenants/{tenant}/schedules:batch. Creates or replaces up to 1,000 schedules. Each is
+// accepted or rejected on its own.
 func (c Calls) PutSchedules(ctx context.Context, tenantID string, body ScheduleBatch, options *PutSchedulesOptions) (*ScheduleBatchResult, error) {
 	return fetch[ScheduleBatchResult](ctx, c, "POST", at("/v1/tenants/%s/schedules:batch", tenantID), body, options)
 }
@@ -6207,7 +6325,7 @@ type GetTenantThrottleOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetTenantThrottle sends GET /v1/tenants/{tenant}/throttle. Reads its throttle; without one it has no bounds.
+// GetTenantThrottle sends GET /v1/tenants/{tenant}/throttle. Reads the throttle. If none is set, it has no limits.
 func (c Calls) GetTenantThrottle(ctx context.Context, tenantID string, options *GetTenantThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "GET", at("/v1/tenants/%s/throttle", tenantID), nil, options)
 }
@@ -6221,8 +6339,8 @@ type PutTenantThrottleOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutTenantThrottle sends PUT /v1/tenants/{tenant}/throttle. Sets limits that may end by themselves; `{}` lifts
-// them.
+// PutTenantThrottle sends PUT /v1/tenants/{tenant}/throttle. Sets a throttle: extra limits that can expire
+// automatically. `{}` removes them.
 func (c Calls) PutTenantThrottle(ctx context.Context, tenantID string, body Throttle, options *PutTenantThrottleOptions) (*Throttle, error) {
 	return fetch[Throttle](ctx, c, "PUT", at("/v1/tenants/%s/throttle", tenantID), body, options)
 }
@@ -6234,7 +6352,7 @@ type TenantUsageOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// TenantUsage sends GET /v1/tenants/{tenant}/usage. What a tenant uses, beside its quotas.
+// TenantUsage sends GET /v1/tenants/{tenant}/usage. Shows a tenant's usage and quotas.
 func (c Calls) TenantUsage(ctx context.Context, tenantID string, options *TenantUsageOptions) (*TenantUsage, error) {
 	return fetch[TenantUsage](ctx, c, "GET", at("/v1/tenants/%s/usage", tenantID), nil, options)
 }
@@ -6248,7 +6366,8 @@ type PauseTenantOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PauseTenant sends POST /v1/tenants/{tenant}:pause. Nothing of it fires or is granted until resumed.
+// PauseTenant sends POST /v1/tenants/{tenant}:pause. Pauses a tenant: its schedules do not fire and its executions
+// are not leased until it is resumed.
 func (c Calls) PauseTenant(ctx context.Context, tenantID string, body *Pause, options *PauseTenantOptions) (*Tenant, error) {
 	return fetch[Tenant](ctx, c, "POST", at("/v1/tenants/%s:pause", tenantID), body, options)
 }
@@ -6262,7 +6381,7 @@ type ResumeTenantOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// ResumeTenant sends POST /v1/tenants/{tenant}:resume. Fires and grants again.
+// ResumeTenant sends POST /v1/tenants/{tenant}:resume. Resumes firing schedules and granting leases.
 func (c Calls) ResumeTenant(ctx context.Context, tenantID string, body *Pause, options *ResumeTenantOptions) (*Tenant, error) {
 	return fetch[Tenant](ctx, c, "POST", at("/v1/tenants/%s:resume", tenantID), body, options)
 }
@@ -6318,8 +6437,8 @@ type RevokeTokenOptions struct {
 	Reason string `query:"reason"`
 }
 
-// RevokeToken sends DELETE /v1/tokens/{token}. Ends a token and those that it minted, at once. Everybody may end
-// their own, and what they minted.
+// RevokeToken sends DELETE /v1/tokens/{token}. Revokes a token and the tokens derived from it, at once. Any caller
+// can revoke their own token and those derived from it.
 func (c Calls) RevokeToken(ctx context.Context, tokenID string, options *RevokeTokenOptions) error {
 	return send(ctx, c, "DELETE", at("/v1/tokens/%s", tokenID), nil, options, nil)
 }
@@ -6331,7 +6450,8 @@ type RotateTokenOptions struct {
 	Reason string `query:"reason"`
 }
 
-// RotateToken sends POST /v1/tokens/{token}:rotate. Gives a token another secret; the former one holds for a while.
+// RotateToken sends POST /v1/tokens/{token}:rotate. Replaces a token's secret. The old secret, and the tokens
+// minted with it, expire after `keep_old`.
 func (c Calls) RotateToken(ctx context.Context, tokenID string, body *RotateToken, options *RotateTokenOptions) (*NewToken, error) {
 	return fetch[NewToken](ctx, c, "POST", at("/v1/tokens/%s:rotate", tokenID), body, options)
 }
@@ -6343,8 +6463,8 @@ type MintTokenOptions struct {
 	Reason string `query:"reason"`
 }
 
-// MintToken sends POST /v1/tokens:mint. Makes a token of the caller's own, which may no more than they may and ends
-// with theirs.
+// MintToken sends POST /v1/tokens:mint. Creates a token derived from the caller's token. It has at most the same
+// permissions and ends when its parent does.
 func (c Calls) MintToken(ctx context.Context, body *CreateToken, options *MintTokenOptions) (*NewToken, error) {
 	return fetch[NewToken](ctx, c, "POST", "/v1/tokens:mint", body, options)
 }
@@ -6368,7 +6488,7 @@ type GetTzdataOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetTzdata sends GET /v1/tzdata. Says which zone data is active.
+// GetTzdata sends GET /v1/tzdata. Shows which time zone data is active.
 func (c Calls) GetTzdata(ctx context.Context, options *GetTzdataOptions) (*Tzdata, error) {
 	return fetch[Tzdata](ctx, c, "GET", "/v1/tzdata", nil, options)
 }
@@ -6399,7 +6519,7 @@ type ListUpcomingOptions struct {
 	Count int64 `query:"count"`
 }
 
-// ListUpcoming sends GET /v1/upcoming. What comes next, over all schedules, by time.
+// ListUpcoming sends GET /v1/upcoming. Lists upcoming occurrences, by time.
 func (c Calls) ListUpcoming(ctx context.Context, options *ListUpcomingOptions) (*UpcomingOccurrences, error) {
 	return fetch[UpcomingOccurrences](ctx, c, "GET", "/v1/upcoming", nil, options)
 }
@@ -6411,7 +6531,7 @@ type ListWorkersOptions struct {
 	Cursor string `query:"cursor"`
 }
 
-// ListWorkers sends GET /v1/workers. Lists the workers seen since the leader took office, by id.
+// ListWorkers sends GET /v1/workers. Lists the workers seen since the current leader was elected, by id.
 func (c Calls) ListWorkers(ctx context.Context, options *ListWorkersOptions) (*Page[Worker], error) {
 	return fetch[Page[Worker]](ctx, c, "GET", "/v1/workers", nil, options)
 }
@@ -6421,8 +6541,8 @@ type SignOffWorkerOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// SignOffWorker sends DELETE /v1/workers/{worker}. Ends a worker's polls and gives its leases back; no attempt is
-// spent.
+// SignOffWorker sends DELETE /v1/workers/{worker}. Signs a worker off: ends its polls and releases its leases
+// without using an attempt.
 func (c Calls) SignOffWorker(ctx context.Context, workerID string, options *SignOffWorkerOptions) (*SignedOff, error) {
 	return fetch[SignedOff](ctx, c, "DELETE", at("/v1/workers/%s", workerID), nil, options)
 }
@@ -6432,7 +6552,7 @@ type DrainWorkerOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// DrainWorker sends POST /v1/workers/{worker}:drain. Tells a worker to claim no more.
+// DrainWorker sends POST /v1/workers/{worker}:drain. Drains a worker: asks it to stop claiming work.
 func (c Calls) DrainWorker(ctx context.Context, workerID string, options *DrainWorkerOptions) (*Worker, error) {
 	return fetch[Worker](ctx, c, "POST", at("/v1/workers/%s:drain", workerID), nil, options)
 }

@@ -19,19 +19,19 @@ export interface Activity {
   failed: number;
   /** When the span began. */
   from: Instant | null;
-  /** Half of those started were at most so late; rounded up by less than an eighth. */
+  /** Median lateness of the executions that started, rounded up by less than an eighth. */
   lateness_p50_ms: number;
-  /** The same for 99 of 100. */
+  /** The 99th percentile of lateness, rounded in the same way. */
   lateness_p99_ms: number;
   /** Occurrences that did not run. */
   skipped: number;
   /** Executions that got their first lease. */
   started: number;
-  /** Executions that ended well. */
+  /** Executions that succeeded. */
   succeeded: number;
 }
 
-/** Body of `POST /v1/cluster/members`: an empty node joins. */
+/** Request body of `POST /v1/cluster/members`: an empty node joins. */
 export interface AddMember {
   /** Base URL of its API, such as `http://10.0.0.4:7070`. */
   api: string;
@@ -43,14 +43,14 @@ export interface AddMember {
   voter?: boolean | null;
 }
 
-/** Body of `POST /v1/dev/clock:advance`. */
+/** Request body of `POST /v1/dev/clock:advance`. */
 export interface AdvanceClock {
   /** How far to move the clock, at most 400 days. From 1ms to 400d. */
   by: Span;
   /**
-   * `false` (default): at once, which is like an outage of that length. `true`: from one due time to the next, as time
-   * passes; at each the clock stands still until no worker has anything left to do. Workers that are silent for the
-   * length of a lease, in real time, are not waited for; one call waits 50 s at most.
+   * With `false` (default), the clock jumps, like an outage of that length. With `true`, it steps from one due time to
+   * the next and waits at each until all workers are idle. It does not wait for a worker that has been silent for a
+   * lease duration in real time. One request waits at most 50 s.
    */
   until_idle?: boolean | null;
 }
@@ -59,19 +59,22 @@ export interface AdvanceClock {
 export interface Approvers {
   /** The plan's author may be one of them. */
   allow_author?: boolean | null;
-  /** How many of them; left out: 1. */
+  /** Number of approvals required. Default: 1. */
   count?: number | null;
   /** From 1m to 7d. */
   expires_after?: Span | null;
-  /** Globs of names of tokens; left out: every operator and admin. A minted token counts as the one that minted it. */
+  /**
+   * Globs that match the approvers' token names. Default: every operator and admin. A derived token counts as its
+   * parent.
+   */
   group?: string[] | null;
   /** Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied. */
   only_over_limits?: boolean | null;
 }
 
-/** One try under one lease. */
+/** One attempt to run an execution, under one lease. */
 export interface Attempt {
-  /** Number of the attempt, from 1; a lease that spends none repeats it. */
+  /** Number of the attempt, from 1. The number repeats after a lease that did not count as an attempt. */
   attempt: number;
   /** Delay before the attempt that follows; `null`: none follows. */
   delay_ms: number | null;
@@ -87,9 +90,9 @@ export interface Attempt {
   leased_at: Instant | null;
   /** How it ended; `null`: under way. */
   outcome: AttemptOutcome | null;
-  /** The error was cut or left out for its size. */
+  /** Whether the error was truncated or omitted because of its size. */
   truncated: boolean;
-  /** Id of the worker that had it. */
+  /** Id of the worker that held the lease. */
   worker_id: string;
 }
 
@@ -108,11 +111,11 @@ export type AttemptOutcome =
 
 /** Who did something. */
 export interface Attribution {
-  /** When. */
+  /** When the action was taken. */
   at: Instant;
   /** Name of their token. */
   by: string;
-  /** Why, in their words. */
+  /** The reason that the user gave. */
   reason: string | null;
 }
 
@@ -126,7 +129,7 @@ export interface AuditLink {
   log_index: number;
   /** Hash of the link before it. */
   previous: string | null;
-  /** What the answering node finds wrong here; `null`: nothing. */
+  /** The integrity problem that the responding node found here; `null` if there is none. */
   problem: string | null;
   /** In the order in which they are hashed. */
   records: LinkedRecord[];
@@ -140,6 +143,8 @@ export interface AuditRecord {
   actor: string;
   /** When it was done, on the cluster's clock. */
   at: Instant;
+  /** For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`. */
+  filter: string | null;
   /** Name of the object. */
   id: string;
   /** The `X-Log-Index` of the write. */
@@ -154,23 +159,26 @@ export interface AuditRecord {
   tenant: string | null;
 }
 
-/** Body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`, whether they ran or not. */
+/**
+ * Request body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times that already ran
+ * run again, unless the request has `skip_succeeded=true`.
+ */
 export interface Backfill {
-  /** Executions that are made first. It goes on when each of them has been tried. */
+  /** Number of executions to create first. The backfill continues when each of them has been attempted. */
   canary?: number | null;
-  /** The first nominal time at the earliest. */
+  /** Start of the range (inclusive). */
   from: Instant;
-  /** It pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never. */
+  /** The backfill pauses itself when more than this percentage of its executions fail their first attempt; 100: never. */
   max_failed?: number | null;
-  /** Instead of the schedule's overlap policy. With `allow` they run side by side, with any other one after the other. */
+  /** Overrides the schedule's overlap policy. With `allow` the executions run concurrently, and otherwise one at a time. */
   overlap?: Overlap | null;
   /** From 0s to 1d. */
   ramp?: Span | null;
-  /** Most executions created in a second. */
+  /** Maximum number of executions created in a second. */
   rate?: number | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
-  /** All nominal times are before it; not in the future. */
+  /** End of the range (exclusive). Must not be in the future. */
   to: Instant;
 }
 
@@ -183,8 +191,8 @@ export interface Backlog {
   /** Ready, but held back by a concurrency key. */
   parked: number;
   /**
-   * Executions that are due and wait for a worker, or for a pause, a rate or a limit of their queue or tenant to let
-   * them go.
+   * Executions that are due and are waiting for a worker, or are blocked by a pause, rate limit or other limit of their
+   * queue or tenant.
    */
   ready: number;
   /** Executions that are due later. */
@@ -202,13 +210,13 @@ export type BlockedBy =
   | "paused"
   | "due_time";
 
-/** A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits. */
+/** A circuit breaker. While most attempts fail, it lets only single probe attempts through and other executions wait. */
 export interface Brake {
-  /** It engages when more of the latest attempts than this have failed, in percent. */
+  /** The circuit breaker engages when more than this percentage of recent attempts failed. */
   max_failed?: number | null;
-  /** `automatic`: by outcomes; `manual`: engaged until the mode is changed; `off`: there is none. */
+  /** `automatic`: engages when attempts fail; `manual`: engaged until the mode is changed; `off`: disabled. */
   mode?: BrakeMode | null;
-  /** Who is told of `brake_engaged` and `brake_released`. */
+  /** Notifications for `brake_engaged` and `brake_released`. */
   notify?: Notify | null;
   /** From 1s to 1h. */
   probe_every?: Span | null;
@@ -216,29 +224,34 @@ export interface Brake {
   ramp?: Span | null;
   /** Set by the server; ignored in requests. */
   status?: BrakeStatus | null;
-  /** How many of the latest attempts count. */
+  /**
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+   * write, and only if there are any.
+   */
+  warnings?: Warning[];
+  /** Number of recent attempts to evaluate. */
   window?: number | null;
 }
 
-/** Who engages and releases a brake. */
+/** How a circuit breaker is controlled. */
 export type BrakeMode = "automatic" | "manual" | "off";
 
-/** How much a brake lets through. */
+/** The state of a circuit breaker. */
 export type BrakeState = "released" | "engaged" | "opening";
 
-/** Where a brake stands. */
+/** The current status of a circuit breaker. */
 export interface BrakeStatus {
-  /** Failures among the latest attempts; counted anew when it begins to open. */
+  /** Number of failures among recent attempts. The count restarts when the state becomes `opening`. */
   failed: number;
-  /** Which one; of a key `tenant/key`. */
+  /** Name of the object; `tenant/key` for a concurrency key. */
   name: string;
-  /** Leases that it allows now; `null`: all. */
+  /** The current rate limit for leases; `null`: no limit. */
   rate: Rate | null;
   /** What it watches: `queue`, `kind` or `key`. */
   scope: string;
   /** When it last engaged; `null`: it is released. */
   since: Instant | null;
-  /** How much it lets through. */
+  /** Whether the circuit breaker is released, engaged or opening. */
   state: BrakeState;
 }
 
@@ -267,9 +280,9 @@ export interface Calendar {
   status?: CalendarStatus | null;
 }
 
-/** Who uses a calendar, and whether they follow its latest change. */
+/** How many schedules use a calendar, and whether its latest change has reached them all. */
 export interface CalendarStatus {
-  /** In a dry run: what the change would move. */
+  /** In a dry run: the schedules whose times would change. */
   moves: Moves | null;
   /** Some of them may still show times of an earlier definition. */
   replanning: boolean;
@@ -279,41 +292,41 @@ export interface CalendarStatus {
   updated_at: Instant;
 }
 
-/** Body of `:cancel`; may be left out. */
+/** Request body of `:cancel`; optional. */
 export interface Cancel {
   /** What happens to an execution that is leased. */
   mode?: CancelMode | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
 /** How a leased execution is cancelled. */
 export type CancelMode = "request" | "now";
 
-/** A request to cancel, on record. */
+/** A recorded request to cancel an execution. */
 export interface CancelRequested {
-  /** When somebody asked. */
+  /** When cancellation was requested. */
   at: Instant;
   /** Who asked: a name, or `anonymous`. */
   by: string;
-  /** Why, in their words. */
+  /** The reason that the user gave. */
   reason: string | null;
 }
 
-/** Answer of `:cancel`: what it did. */
+/** Response body of `:cancel`. */
 export interface CancelResult {
   /** Id of the execution. */
   execution_id: string;
-  /** What the cancel did. */
+  /** The outcome of the cancel request. */
   outcome: Cancelled;
   /** State of the execution now. */
   state: ExecutionState;
 }
 
-/** What a cancel did. */
+/** The outcome of a cancel request. */
 export type Cancelled = "cancelled" | "requested" | "already_final";
 
-/** What is caught up of a pause. */
+/** Which occurrences missed during a pause run on resume. */
 export type CatchUp = "none" | "latest" | "all";
 
 /** Why an execution exists. */
@@ -336,7 +349,7 @@ export interface ChangeWindow {
   cron: string;
   /** How long it stays open. */
   duration: Span;
-  /** In which `cron` is read; left out: UTC. */
+  /** The time zone for `cron`. Default: UTC. */
   time_zone?: string | null;
 }
 
@@ -350,29 +363,32 @@ export interface ChildPlan {
   hash: string;
 }
 
-/** A wish for work. Only `worker_id` is required (and `queues`, where the path names none). */
+/** A worker's request for work. `worker_id` is required, and so is `queues` unless the path names a queue. */
 export interface Claim {
-  /** Kinds that it has handlers for, at most 256; `null`: all. */
+  /** Kinds that the worker has handlers for, at most 256; `null` means all. */
   kinds?: string[] | null;
-  /** Labels that it shows to executions with `requires`; at most 32. `ann,bob` shows both values, and `*` every one. */
+  /**
+   * The worker's labels, matched against each execution's `requires`; at most 32. `ann,bob` matches either value, and
+   * `*` matches any.
+   */
   labels?: Record<string, string> | null;
   /** Length of each lease: 1 s to 24 h. */
   lease_ms?: number | null;
-  /** Most leases to give, up to 1,000. */
+  /** Maximum number of leases to return, up to 1,000. */
   max?: number | null;
-  /** Most payload bytes of all leases together, up to 8 MiB; the first lease is given whatever its size. */
+  /** Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size. */
   max_bytes?: number | null;
-  /** Queues in order of preference, at most 32; `*` alone: every queue. Not where the path names one. */
+  /** Queues in order of preference, at most 32; `*` alone means every queue. Not allowed if the path names a queue. */
   queues?: string[] | null;
   /** Reports on earlier leases, at most 1,000. Applied first, in the same log entry. Default: `[]`. */
   reports?: ReportItem[];
-  /** At least 128 random bits as text: a repeat within five minutes answers the leases of the first answer. */
+  /** At least 128 random bits as text. Repeating a claim with the same id within five minutes returns the same leases. */
   request_id?: string | null;
-  /** Most leases that the worker may hold in all; `null`: no bound. */
+  /** Maximum number of leases that the worker may hold in all; `null`: no limit. */
   slots?: number | null;
   /**
-   * It will confirm the start (by a renewal) within this, 100 ms to 10 s; `null`: not asked for. Otherwise the work is
-   * given back, and no attempt is spent.
+   * Time within which the worker must confirm the start by renewing the lease, 100 ms to 10 s. If it does not, the
+   * execution is released without using an attempt. With `null`, no confirmation is needed.
    */
   start_confirmation_ms?: number | null;
   /**
@@ -384,31 +400,34 @@ export interface Claim {
   worker_id: string;
 }
 
-/** Answer to a claim. */
+/** The response to a claim. */
 export interface ClaimResult {
-  /** An operator wants this worker to claim no more: finish, and sign off. */
+  /** An operator is draining this worker: it should stop claiming, finish its work and sign off. */
   drain: boolean;
-  /** What was granted; empty when nothing came in time. */
+  /** The granted leases; empty if no work became available in time. */
   leases: Lease[];
   /** How long to wait before the next claim. */
   poll_after_ms: number;
   /** The leases are those of an earlier claim with the same `request_id`. */
   replayed: boolean;
-  /** Answers to `reports`, in order. */
+  /** The results of the request's `reports`, in order. */
   reports: ReportResult[];
-  /** The cluster's clock when the answer was made: compare `deadline_at` with it, not with your own. */
+  /** The cluster's time when the response was created. Compare `deadline_at` with this, not with the worker's clock. */
   server_time: Instant | null;
 }
 
-/** Answer of `POST /v1/dev/clock:advance`. */
+/** Response body of `POST /v1/dev/clock:advance`. */
 export interface ClockNow {
-  /** What is left of `by`, when `until_idle` took too long for one answer: ask for that next. */
+  /**
+   * The part of `by` that remains if `until_idle` did not finish within one request. Send it as `by` in the next
+   * request.
+   */
   left_ms: number;
   /** What the clock shows now. */
   now: Instant;
 }
 
-/** The cluster as the answering node sees it. */
+/** The cluster as the responding node sees it. */
 export interface Cluster {
   /** Last index applied here. */
   applied_index: number | null;
@@ -416,11 +435,11 @@ export interface Cluster {
   clock: LeaderClock | null;
   /** Last index known to be committed. */
   committed_index: number | null;
-  /** What the cluster may use: rises by itself once every member reads a higher level, and never falls. */
+  /** The cluster's feature level. It rises automatically once every member supports a higher level, and never falls. */
   feature_level: number;
-  /** Figures of the leader, when this node leads. */
+  /** The leader's metrics, if this node is the leader. */
   figures: Figure[];
-  /** The leader is in office: it fires and grants. */
+  /** Whether the leader is ready to fire schedules and grant leases. */
   in_office: boolean | null;
   /** A change of members is under way. */
   joint: boolean;
@@ -430,7 +449,7 @@ export interface Cluster {
   leader: number | null;
   /** Time of the replicated state on this node; `null` until somebody uses the cluster. */
   log_time: Instant | null;
-  /** Everybody who belongs to it. */
+  /** The members of the cluster. */
   members: Member[];
   /** Id of the node that answered. */
   node: number;
@@ -448,7 +467,7 @@ export interface Cluster {
   totals: ClusterLimits;
   /** Zone data release used for planning. */
   tzdata: string | null;
-  /** Version of its program. */
+  /** The node's Punctual version. */
   version: string;
 }
 
@@ -468,41 +487,41 @@ export interface ClusterLimits {
 
 /** One lease whose work is done, with its result. */
 export interface CompleteItem {
-  /** Number of the attempt, as its lease names it. */
+  /** The lease's attempt number. */
   attempt: number;
-  /** Id of the execution, as its lease names it. */
+  /** The lease's execution id. */
   execution_id: string;
-  /** Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes. */
+  /** The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes. */
   fencing_token: number;
   /** Kept with the execution; at most 64 KiB. */
   result?: Json;
 }
 
-/** Body of `leases:complete`: work that is done. */
+/** Request body of `leases:complete`: work that is done. */
 export interface CompleteLeases {
-  /** What is done, at most 1,000; each has an answer of its own. */
+  /** The completed leases, at most 1,000; each has its own result. */
   leases: CompleteItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
 
-/** Something that needs somebody. */
+/** A problem that needs attention. */
 export interface Concern {
-  /** In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `awaiting_approval`, or a sync state. */
+  /** In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `awaiting_approval`, or a sync state. */
   condition: string;
   /** How many executions, resources or plans it is about, where that is known; else 0. */
   count: number;
-  /** In a sentence, for people. */
+  /** A human-readable description. */
   detail: string;
   /** Name of the group, schedule, queue, operation or provider; empty for the cluster. */
   id: string;
   /** The kind of thing that `id` names. */
   object: ConcernObject;
-  /** Whose it is; `null` for the cluster and for queues. */
+  /** The object's tenant; `null` for the cluster and for queues. */
   tenant: string | null;
 }
 
-/** What a `Concern` is about; the worst first. */
+/** The subject of a `Concern`, most severe first. */
 export type ConcernObject =
   | "cluster"
   | "dead_letters"
@@ -513,7 +532,7 @@ export type ConcernObject =
   | "provider"
   | "plans";
 
-/** The control plane in numbers. */
+/** Summary metrics of the control plane. */
 export interface ControlSummary {
   /** Age of the oldest of them. */
   approval_age_ms: number;
@@ -535,31 +554,31 @@ export interface ControlSummary {
   unknown_age_ms: number;
 }
 
-/** Body that begins an operation. Only `action` is required. */
+/** Request body that starts a bulk operation. Only `action` is required. */
 export interface CreateOperation {
-  /** What is done. A `backfill` has a call of its own, `…/schedules/{schedule}:backfill`. */
+  /** The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`. */
   action: OperationAction;
-  /** Executions that `replay` makes first. It goes on when each of them has been tried. */
+  /** Number of executions that `replay` creates first. It continues when each of them has been attempted. */
   canary?: number | null;
-  /** To what; `{}`: to all that the action is about. */
+  /** Selects the objects to act on; `{}` selects all that the action applies to. */
   filter: OperationFilter;
-  /** `replay` pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never. */
+  /** `replay` pauses itself when more than this percentage of its executions fail their first attempt; 100: never. */
   max_failed?: number | null;
   /** How `cancel` ends running executions. */
   mode?: CancelMode | null;
   /** From 0s to 1d. */
   ramp?: Span | null;
-  /** Most things dealt with in a second. */
+  /** Maximum number of items processed per second. */
   rate?: number | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
   /** What `update_schedules` changes. */
   set?: ScheduleChanges | null;
-  /** Tenant whose work is meant. */
+  /** The tenant whose work is affected. */
   tenant?: string | null;
 }
 
-/** Asks what has to change so that a collection is as its manifests say. */
+/** A request for the changes that would make a collection match its manifests. */
 export interface CreatePlan {
   /** Take over objects that exist and are not managed. */
   adopt?: boolean | null;
@@ -575,7 +594,7 @@ export interface CreatePlan {
   prune?: boolean | null;
   /** Where the manifests came from, such as a commit. Not part of the hash. */
   source_ref?: string | null;
-  /** Allow what was rolled back. */
+  /** Allow a version that was rolled back to be applied again. */
   unpin?: boolean | null;
 }
 
@@ -585,92 +604,119 @@ export interface CreateRollback {
   plan?: string | null;
   /** One resource, such as `Schedule/billing/close-day`. */
   resource?: string | null;
-  /** The version of `resource` to go back to; left out: the previous one. */
+  /** The version of `resource` to go back to. Default: the previous one. */
   version?: number | null;
 }
 
-/** Body of `POST /v1/tokens` and of `:mint`. */
+/** Request body of `POST /v1/tokens` and of `:mint`. */
 export interface CreateToken {
   /** From 1s to 3650d. */
   expires_in?: Span | null;
   /** Show payloads, results, progress and errors to its holder (default: no). */
   payloads?: boolean | null;
-  /** Queues that it reaches, in the same way. */
+  /** Queues that the token can access, in the same format as `tenants`. */
   queues?: string[] | null;
-  /** What it is for. `:mint`: as the parent, if left out. */
+  /** The token's roles. For `:mint`, the default is the parent's roles. */
   roles?: Role[] | null;
-  /** Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all, or those of the parent. */
+  /** Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all, or the parent's tenants. */
   tenants?: string[] | null;
-  /** Its name. `:mint` may leave it out, and draws one that begins with the name of the parent. */
+  /** The token's name. Optional for `:mint`, which generates a name that starts with the parent's name. */
   token?: string | null;
 }
 
 /** How two restricted day fields combine. */
 export type DayMatch = "and" | "or";
 
-/** Body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`. */
+/** Request body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`. */
 export interface DeadLetterChoice {
   /** Ids of dead letters, at most 1,000. */
   execution_ids?: string[] | null;
-  /** Begins an operation on all that match, at the default pace; `POST /v1/operations` takes another. */
+  /**
+   * Starts a bulk operation on all matching dead letters, at the default rate. Use `POST /v1/operations` to set another
+   * rate.
+   */
   filter?: OperationFilter | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
 /**
- * Dead letters of a tenant that failed alike: the same type of error, and the same first line but for numbers, ids and
+ * A tenant's dead letters with a similar error: the same error type and the same first line, ignoring numbers, ids and
  * quoted text.
  */
 export interface DeadLetterGroup {
-  /** How many there are. */
+  /** Number of dead letters in the group. */
   count: number;
-  /** Type of the last error, or the way in which the last attempt ended; `null`: the token does not see errors. */
+  /** The type of the last error, or how the last attempt ended; `null` if the token cannot read errors. */
   error_type: string | null;
   /** Id of the latest one; `null`: it was discarded. */
   execution_id: string | null;
   /** When the first of them ended. */
   first_at: Instant | null;
-  /** Its name, for the parameter `group` of lists. That of zeros only holds what found no room for a group of its own. */
+  /**
+   * The group's name, for the `group` parameter of list requests. The all-zero name collects dead letters for which no
+   * group could be added.
+   */
   group: string;
   /** Kind of the latest one. */
   kind: string | null;
   /** When the latest of them ended. */
   last_at: Instant | null;
-  /** First line of the error, with `#` for what holds a number and `…` for quoted text. */
+  /** The first line of the error, with `#` in place of words that contain a number and `…` in place of quoted text. */
   message: string | null;
-  /** The queue that they were in; `null`: it is the group of those without one of their own. */
+  /** The dead letters' queue; `null` for the all-zero group. */
   queue: string | null;
-  /** How many have come since `recent_since`. */
+  /** Number of dead letters since `recent_since`. */
   recent_count: number;
-  /** Since when they have been coming without a break of more than an hour. */
+  /** Start of the latest run of dead letters without a gap of more than an hour. */
   recent_since: Instant | null;
 }
 
-/** Answer of `dead-letters/groups`: the largest groups first. */
+/** Response body of `dead-letters/groups`: the largest groups first. */
 export interface DeadLetterGroups {
-  /** These are all of them, with all that they count. */
+  /** Whether all groups are listed, with complete counts. */
   complete: boolean;
   /** The groups, at most 1,000. */
   items: DeadLetterGroup[];
 }
 
-/** What became of one dead letter. */
+/** A limit on the number of dead letters in a queue. */
+export interface DeadLetterLimit {
+  /**
+   * Maximum number of dead letters that each tenant keeps in the queue. The leader checks about every 10 seconds and
+   * deletes the oldest ones over the limit. `null`: no limit.
+   */
+  max?: number | null;
+}
+
+/** The result for one dead letter. */
 export interface DeadLetterResult {
   /** Id as it was sent. */
   execution_id: string;
-  /** Id of its replay; `null` after a discard, a refusal or a dry run. */
+  /** Id of the replay; `null` after a discard, an error or a dry run. */
   replayed_as: string | null;
-  /** Status (201: replayed, 200: it was already, 204: discarded) and, when refused, why. */
+  /** The HTTP status (201: replayed, 200: already replayed, 204: discarded), and the error if the item was rejected. */
   result: ItemStatus;
 }
 
-/** Answer of `dead-letters:replay` and `:discard`. */
+/** Response body of `dead-letters:replay` and `:discard`. */
 export interface DeadLetterResults {
   /** One for each id, in request order. */
   items: DeadLetterResult[];
-  /** The operation that a filter has begun. */
+  /** The operation that was started for a filter. */
   operation: Operation | null;
+}
+
+/** A queue's dead letter limit, and how many dead letters of all tenants the server removed from the queue. */
+export interface DeadLetterStats {
+  /** Dead letters removed because of `max`. */
+  dropped: number;
+  /** Dead letters removed because their retention ended. */
+  expired: number;
+  /** When the server last removed one for either reason. */
+  last_removed_at: Instant | null;
+  /** Maximum number of dead letters that each tenant keeps in the queue. `null`: no limit. */
+  max: number | null;
 }
 
 /** How a cron expression is read. */
@@ -700,59 +746,59 @@ export type DstGap = "run_after" | "shift" | "skip";
 /** Which pass of a repeated local time fires. */
 export type DstOverlap = "first" | "second" | "both";
 
-/** One unit of work to finish. */
+/** One run of a job, including its retries. */
 export interface Execution {
   /** Executions that must end first. */
   after: string[];
   /** The first attempt and the latest others, oldest first; the last one may be under way. */
   attempts: Attempt[];
-  /** Attempts spent so far. */
+  /** Number of attempts used so far. */
   attempts_started: number;
   /** Who asked for it to be cancelled, when and why. */
   cancel: CancelRequested | null;
-  /** Why it exists: its occurrence came, or somebody asked for it. */
+  /** Why the execution was created, such as a schedule's occurrence or a submission. */
   cause: Cause;
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key: string | null;
   /** When it was created. */
   created_at: Instant | null;
-  /** When it may run for the first time. */
+  /** When the first attempt is due. */
   due_at: Instant | null;
-  /** The dead letters that failed alike: a name for the parameter `group` of lists. */
+  /** Identifies dead letters with a similar error. Pass it as the `group` parameter of a list request. */
   error_group: string | null;
   /** Id, unique in the tenant. */
   execution_id: string;
-  /** Why it is final. */
+  /** Why the execution reached its final state. */
   final_reason: FinalReason | null;
-  /** When it became final. */
+  /** When the execution reached a final state. */
   finished_at: Instant | null;
   /** Generation of the schedule's definition that it was created with. */
   generation: number | null;
-  /** Tells its schedule from an earlier one of the same name. */
+  /** Distinguishes the execution's schedule from an earlier schedule with the same name. */
   incarnation: number | null;
-  /** Slots of its concurrency key that a lease takes; left out: one. */
+  /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /** Name of the handler that a worker must have. */
   kind: string;
-  /** Names and values to find it by. */
+  /** Labels for filtering executions. */
   labels: Record<string, string>;
-  /** From its due time to its first lease. */
+  /** Time from the due time to the first lease. */
   lateness_ms: number | null;
-  /** Leases that ended without a report, or were taken away. */
+  /** Number of leases that ended without a report or were revoked. */
   lease_losses: number;
   /** When it may be leased again, while it is backing off. */
   next_attempt_at: Instant | null;
   /** Nominal time of its occurrence; `null`: submitted, or fired by hand. */
   nominal_at: Instant | null;
-  /** What is told of its end, and to whom; left out: nothing. */
+  /** Notifications to send when the execution finishes. Absent if there are none. */
   notify?: Notify | null;
-  /** The operation that made it. */
+  /** The bulk operation that created this execution. */
   operation: string | null;
-  /** What becomes of it if they end differently. */
+  /** What happens to this execution if `run_if` is not met. */
   otherwise: Otherwise | null;
   /** Given to the worker; left out in the basic view. */
   payload?: Json;
-  /** Workers that get it first. */
+  /** Workers that get the first chance to claim the execution. */
   prefers?: Preference | null;
   /** 0 to 9; 9 goes first. */
   priority: number;
@@ -760,46 +806,54 @@ export interface Execution {
   progress: Json;
   /** Name of its queue. */
   queue: string;
-  /** Leases given back or not delivered; they spend no attempt. */
+  /** Number of leases that were released or not delivered. They do not count as attempts. */
   releases: number;
-  /** The dead letter that it runs again. */
+  /** The dead letter that this execution replays. */
   replay_of: string | null;
   /** The execution that runs this dead letter again. */
   replayed_as: string | null;
-  /** Labels that a worker must show to get it. */
+  /** Labels that a worker must have to claim the execution. */
   requires: Record<string, string>;
   /** What the worker returned, at most 64 KiB. */
   result: Json;
   /** How often and when a failed attempt is tried again. */
   retry: RetryPolicy;
-  /** Its ETag: changes when a person changes it. Opaque. */
+  /** The execution's ETag, an opaque value that changes when a user modifies the execution. */
   revision: string;
-  /** How they must end; `null`: there are none. */
+  /** How the executions in `after` must finish; `null` if there are none. */
   run_if: RunIf | null;
   /** Name of its schedule; `null`: submitted directly. */
   schedule_id: string | null;
-  /** Failures that spent no attempt because a brake was engaged. */
+  /** Number of failures that did not count as attempts because a circuit breaker was engaged. */
   spared: number;
   /** When it was leased for the first time. */
   started_at: Instant | null;
-  /** Where it stands; the last four states are final. */
+  /** The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final. */
   state: ExecutionState;
-  /** Since when it is in this state. */
+  /** When the execution entered this state. */
   state_since: Instant | null;
   /** Tenant that owns it. */
   tenant: string;
-  /** How long it may take. */
+  /** Time limits for the execution. */
   timeouts: Timeouts;
   /** W3C trace context of its creator. */
   traceparent: string | null;
-  /** Error, result or progress was cut to its bound. */
+  /** Whether the error, result or progress was truncated to its size limit. */
   truncated: boolean;
   /** Forbids a second open execution with the same key in the tenant. */
   unique_key: string | null;
   /** `basic`: the payload was left out; read it with `?view=full`. */
   view?: View | null;
-  /** What it waits for, in a few words for people; `null`: it runs or is final. `:explain` tells more. */
+  /**
+   * A short description of what the execution is waiting for; `null` if it is running or finished. `:explain` gives
+   * details.
+   */
   waiting_for: string | null;
+  /**
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+   * write, and only if there are any.
+   */
+  warnings?: Warning[];
 }
 
 /** States of an execution. */
@@ -813,11 +867,11 @@ export type ExecutionState =
   | "dead_lettered"
   | "expired";
 
-/** One thing that must let work through before it goes on. */
+/** A condition that must be met before work can run. */
 export interface ExplainedGate {
   /** Open executions that stand in the way, at most 10. */
   blockers: string[];
-  /** Who shut it. */
+  /** Who closed the gate. */
   by: string | null;
   /** Why something waits here, in one sentence; `null`: nothing does. */
   detail: string | null;
@@ -831,35 +885,41 @@ export interface ExplainedGate {
   gate: string;
   /** The limit that is reached. */
   limit: number | null;
-  /** Nothing waits here. */
+  /** Whether the condition is met. */
   passed: boolean;
-  /** Why they did, in their words. */
+  /** The reason that the user gave. */
   reason: string | null;
-  /** Since when it is shut. */
+  /** When the gate closed. */
   since: Instant | null;
-  /** When it opens by itself at the earliest; `null`: when something ends or somebody changes it. */
+  /**
+   * The earliest time at which the gate opens automatically; `null` if it opens only when other work ends or a user
+   * changes it.
+   */
   until: Instant | null;
-  /** What is in use of it. */
+  /** The current usage of that limit. */
   used: number | null;
 }
 
-/** Answer of `:explain`: what an execution, a schedule or a queue waits for. Grants are decided by the same gates. */
+/**
+ * Response body of `:explain`: what an execution, a schedule or a queue is waiting for. The scheduler uses the same
+ * checks (gates) to grant leases.
+ */
 export interface Explanation {
   /** Time of the cluster at which this was true. */
   at: Instant | null;
-  /** Every gate on its way, in the order in which they are judged. */
+  /** All gates, in the order in which they are checked. */
   gates: ExplainedGate[];
-  /** What else there is to know. */
+  /** Additional information. */
   notes: string[];
-  /** Since when it is in this state. */
+  /** When the object entered this state. */
   since: Instant | null;
   /** State of the execution or schedule; of a queue `active` or `paused`. */
   state: string;
-  /** The answer in one sentence. */
+  /** A one-sentence summary. */
   summary: string;
   /**
-   * Of a schedule its open executions, of a queue its ready work by what it needs, each with what holds it back. The
-   * first ones only.
+   * A schedule's open executions, or a queue's ready executions grouped by their requirements, each with what blocks
+   * it. Only the first entries are listed.
    */
   waiting: WaitingWork[];
   /** The first gate that holds it back; `null`: none does. */
@@ -868,23 +928,23 @@ export interface Explanation {
 
 /** One lease whose attempt failed, with its error. */
 export interface FailItem {
-  /** Number of the attempt, as its lease names it. */
+  /** The lease's attempt number. */
   attempt: number;
   /** What went wrong; kept with the attempt. */
   error?: WorkerError | null;
-  /** Id of the execution, as its lease names it. */
+  /** The lease's execution id. */
   execution_id: string;
-  /** Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes. */
+  /** The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes. */
   fencing_token: number;
-  /** The worker's own delay, clamped to `max_backoff`. */
+  /** A retry delay that overrides the retry policy's, limited to `max_backoff`. */
   retry_in_ms?: number | null;
   /** `false`: dead-letter at once. */
   retryable?: boolean | null;
 }
 
-/** Body of `leases:fail`: attempts that failed. */
+/** Request body of `leases:fail`: attempts that failed. */
 export interface FailLeases {
-  /** What failed, at most 1,000; each has an answer of its own. */
+  /** The failed leases, at most 1,000; each has its own result. */
   leases: FailItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
@@ -902,7 +962,7 @@ export interface Feed {
 export interface FeedEvent {
   /** Object and verb, such as `execution.succeeded` or `schedule.pause`. */
   action: string;
-  /** Who wanted it: a name, `anonymous`, or `leader` for the server and for workers. */
+  /** Who caused the event: a name, `anonymous`, or `leader` for the server and for workers. */
   actor: string;
   /** When it happened, on the cluster's clock. */
   at: Instant;
@@ -910,7 +970,7 @@ export interface FeedEvent {
   attempt: number | null;
   /** Why it happened: the execution's `cause` or `final_reason`, the attempt's `outcome`, or the reason of a skip. */
   cause: string | null;
-  /** Its position, the same on every node. Give it as `after` to resume behind it. */
+  /** The event's position, the same on every node. Pass it as `after` to resume after this event. */
   event_id: string;
   /** Name of the object. */
   id: string;
@@ -918,9 +978,9 @@ export interface FeedEvent {
   kind: string | null;
   /** The `X-Log-Index` of the write. */
   log_index: number;
-  /** Queue of the work; `null` in events that are audit records, as all that follows. */
+  /** The execution's queue. This field and the following ones are `null` in events that are audit records. */
   queue: string | null;
-  /** Why, in their words. */
+  /** The reason that the user gave. */
   reason: string | null;
   /** Id of the request, for support. */
   request_id: string | null;
@@ -928,21 +988,21 @@ export interface FeedEvent {
   schedule_id: string | null;
   /** Owner of the object, or the tenant itself; `null`: it belongs to none. */
   tenant: string | null;
-  /** Who had that attempt. */
+  /** The worker that ran that attempt. */
   worker_id: string | null;
 }
 
-/** Answer of a poll. */
+/** Response to a poll of the change feed. */
 export interface FeedEvents {
   /** Oldest first. */
   events: FeedEvent[];
   /** The end of the feed was not reached: ask again at once. */
   more: boolean;
-  /** `after` of the next call. It also moves past events that the filters leave out. */
+  /** Pass this as `after` in the next request. It also advances past events that the filters exclude. */
   next: string;
 }
 
-/** One wrong place in a request. */
+/** An error in one field of a request. */
 export interface FieldError {
   /** The broken rule, in snake_case. */
   code: string;
@@ -952,7 +1012,7 @@ export interface FieldError {
   pointer: string;
 }
 
-/** One figure of the leader. */
+/** One metric of the leader. */
 export interface Figure {
   /** Its name, as in `/metrics` without the prefix, with its labels. */
   name: string;
@@ -973,7 +1033,7 @@ export type FinalReason =
   | "removed"
   | "dependency_unmet";
 
-/** Answer of `/v1/forecast`: occurrences by minute. */
+/** Response body of `/v1/forecast`: occurrences by minute. */
 export interface Forecast {
   /** The schedules with the most occurrences in these minutes; at most 100. */
   busiest: ForecastSchedule[];
@@ -981,7 +1041,7 @@ export interface Forecast {
   examined: number;
   /** Occurrences that become due in each minute. */
   minutes: number[];
-  /** `minutes` is an estimate from those, and `busiest` names only some. */
+  /** Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete. */
   sampled: boolean;
   /** How many schedules the tenants have. */
   schedules: number;
@@ -1003,62 +1063,71 @@ export interface ForecastSchedule {
 
 /** One definition of a schedule, present or earlier. */
 export interface Generation {
-  /** It is the definition in force. */
+  /** Whether this is the current definition. */
   current: boolean;
   /** Its number, from 1. */
   generation: number;
-  /** The schedule's revision under it, as it last was. */
+  /** The schedule's last revision with this definition. */
   revision: string;
-  /** The definition. It has neither `status` nor `revision`, so that a `PUT` of it brings it back. */
+  /** The definition, without `status` and `revision`. Send it in a `PUT` to restore it. */
   schedule: Schedule;
-  /** When it came into force. */
+  /** When this definition took effect. */
   since: Instant | null;
 }
 
-/** Answer of `/healthz` and `/readyz`. */
+/** Response body of `/healthz` and `/readyz`. */
 export interface Health {
-  /** What was looked at. */
+  /** The checks that were run. */
   checks: HealthCheck[];
   /** `ok`, or why not. */
   status: string;
 }
 
-/** One thing that was looked at. */
+/** One health check. */
 export interface HealthCheck {
-  /** What was found, for people. */
+  /** A human-readable result. */
   detail: string;
   /** Name of the check. */
   name: string;
-  /** Whether it is well. */
+  /** Whether the check passed. */
   ok: boolean;
 }
 
-/** One HTTP call. */
+/** The request that an HTTP job sends. */
 export interface HttpCall {
-  /** What is sent: a text as it is, anything else as JSON. */
+  /**
+   * The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that name
+   * if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
+   */
   body?: Json;
-  /** Statuses that are a success; left out: 200 to 299. */
+  /** Statuses that count as success. Default: 200 to 299. */
   expect?: number[] | null;
-  /** `${NAME}` in a value stands for the secret of that name, which only the process that calls knows. */
+  /** Request headers. `${NAME}` in a value is replaced by the secret of that name, which only the sending process knows. */
   headers?: Record<string, string> | null;
-  /** Left out: POST with a body, GET without. */
+  /** Default: POST with a body, GET without. */
   method?: string | null;
-  /** Statuses that are worth another attempt, beside 408, 425, 429 and 500 to 599. */
+  /** Statuses to retry, in addition to 408, 425, 429 and 500 to 599. */
   retry_on?: number[] | null;
-  /** Name of the secret that signs the call as Standard Webhooks says. */
+  /**
+   * Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
+   * Base64; any other is used as raw bytes.
+   */
   sign?: string | null;
   /** From 1ms to 400d. */
   timeout?: Span | null;
-  /** Where to: http or https, without a password. Always needed. */
+  /**
+   * Required: an http or https URL without a password. `${NAME}` in the path or query is replaced by the secret of that
+   * name, percent-encoded.
+   */
   url?: string | null;
 }
 
 /** RFC 3339; any offset is accepted, answers are in UTC with milliseconds. */
 export type Instant = string;
 
-/** What became of one item of a batch. */
+/** The result of one item in a batch. */
 export interface ItemStatus {
-  /** Why it was refused; `null` when it was not. */
+  /** The error if the item was rejected, otherwise `null`. */
   problem: Problem | null;
   /** The HTTP status that the same request would have got alone. */
   status: number;
@@ -1073,13 +1142,13 @@ export interface KeyLimits {
   key?: string | null;
   /** Slots in use now. Set by the server. */
   leased?: number | null;
-  /** Its slots: each lease takes one, or its `key_slots`; the rest waits. `null`: no bound. */
+  /** Number of slots. Each lease uses one, or its `key_slots`; other executions wait. `null`: no limit. */
   max_leased?: number | null;
   /** Executions parked at `max_leased` now. Set by the server. */
   parked?: number | null;
   /** Who paused it, when and why; `null`: it is not paused. Set by the server. */
   paused?: Paused | null;
-  /** How many leases may be granted in a span of time; the rest waits. `null`: no bound. */
+  /** Rate limit for granting leases; other executions wait. `null`: no limit. */
   rate?: Rate | null;
   /** Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server, in reads. */
   ready?: number | null;
@@ -1105,36 +1174,36 @@ export interface LastOutcome {
   state: ExecutionState;
 }
 
-/** What the cluster's time goes by. */
+/** The state of the cluster's clock. */
 export interface LeaderClock {
   /** Milliseconds by which the leader's wall clock is ahead of the cluster's time; negative: behind. */
   ahead_ms: number;
   /**
-   * Time follows the leader's wall clock. `false`: nobody confirms that clock, and time goes on without it, at its
-   * ordinary speed.
+   * Whether cluster time follows the leader's wall clock. If `false`, no node confirms that clock, and cluster time
+   * advances at normal speed without it.
    */
   confirmed: boolean;
-  /** When the cluster last followed a clock that was set by more than `max_clock_leap`; `null`: never. */
+  /** When the cluster last accepted a clock change larger than `max_clock_leap`; `null`: never. */
   corrected_at: Instant | null;
   /** The sum of all such corrections, in milliseconds; negative: set back. */
   corrected_ms: number;
-  /** Schedules and due times are still being planned anew after the last one. */
+  /** Whether schedules and due times are still being recalculated after the last correction. */
   replanning: boolean;
 }
 
-/** A granted lease with what its worker is told. */
+/** A granted lease, with the data that the worker needs to run the execution. */
 export interface Lease {
   /** Number of the attempt, from 1. */
   attempt: number;
   /** Why the execution exists: its occurrence came, or somebody asked for it. */
   cause: Cause;
-  /** When the first of its attempt and total time-outs ends the attempt; `null`: it has neither. */
+  /** When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set. */
   deadline_at: Instant | null;
   /** When it was to run: nominal time plus jitter, or what the submission said. */
   due_at: Instant | null;
-  /** Id of the execution. Every call about the lease names it, `attempt` and `fencing_token`. */
+  /** Id of the execution. Send it with `attempt` and `fencing_token` in every request about this lease. */
   execution_id: string;
-  /** Time left when the answer was made. */
+  /** Time left on the lease when the response was created. */
   expires_in_ms: number;
   /** The fencing token; hand it to every system that the work touches. */
   fencing_token: number;
@@ -1144,11 +1213,11 @@ export interface Lease {
   kind: string;
   /** Labels of the execution. */
   labels: Record<string, string>;
-  /** From its due time to its first lease. */
+  /** Time from the due time to the first lease. */
   lateness_ms: number;
-  /** The same as an instant on the cluster's clock. */
+  /** When the lease expires, on the cluster's clock. */
   lease_expires_at: Instant | null;
-  /** Length of the lease; each renewal gives as much again. */
+  /** Duration of the lease. Each renewal restarts this duration. */
   lease_ms: number;
   /** Attempts that its retry policy allows in all. */
   max_attempts: number;
@@ -1158,7 +1227,7 @@ export interface Lease {
   payload: Json;
   /** Error that the attempt before reported; `null`: none. */
   previous_error: Json;
-  /** Last progress that an earlier attempt reported, at most 16 KiB: a place to go on from. */
+  /** The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work. */
   progress: Json;
   /** Queue that it was claimed from. */
   queue: string;
@@ -1170,7 +1239,7 @@ export interface Lease {
   traceparent: string | null;
 }
 
-/** How a worker names a lease. */
+/** The fields that identify a lease. */
 export interface LeaseRef {
   /** Number of the attempt, from 1. */
   attempt: number;
@@ -1180,9 +1249,9 @@ export interface LeaseRef {
   fencing_token: number;
 }
 
-/** One bound, as served by `GET /v1/limits`. */
+/** One limit, as returned by `GET /v1/limits`. */
 export interface Limit {
-  /** What it bounds. */
+  /** What the limit applies to. */
   description: string;
   /** Greatest allowed value. */
   max: number;
@@ -1194,15 +1263,15 @@ export interface Limit {
   unit: string;
 }
 
-/** Answer of `GET /v1/limits`. */
+/** Response body of `GET /v1/limits`. */
 export interface Limits {
-  /** What a request means where it says nothing, by `Type.field` or `query.parameter`. */
+  /** Default values of omitted fields and parameters, keyed by `Type.field` or `query.parameter`. */
   defaults: Record<string, Json>;
   /** All of them, in order of their names. */
   limits: Limit[];
 }
 
-/** What is hashed of an audit record. */
+/** The fields of an audit record that are hashed. */
 export interface LinkedRecord {
   /** Object and verb, such as `schedule.pause`. */
   action: string;
@@ -1210,7 +1279,7 @@ export interface LinkedRecord {
   actor: string;
   /** When it was done, on the cluster's clock. */
   at: Instant;
-  /** Why, in their words. */
+  /** The reason that the user gave. */
   reason: string | null;
   /** Id of the request. */
   request_id: string | null;
@@ -1218,7 +1287,7 @@ export interface LinkedRecord {
   target: string;
 }
 
-/** What ended the lease that a stale call names. */
+/** Why the lease named in a request has ended. */
 export type LostReason =
   | "lease_expired"
   | "attempt_timeout"
@@ -1243,7 +1312,7 @@ export interface Manifest {
   drift?: DriftClass | null;
   /** It is changed only if it has this version; 0: only if it is not managed yet. */
   expected_version?: number | null;
-  /** At a provider: the job's name there; left out: one is made from `name`. */
+  /** At a provider: the job's name there. Default: one is made from `name`. */
   external_name?: string | null;
   /** At a provider: members of `spec` in which a difference is no drift. */
   ignore_fields?: string[] | null;
@@ -1255,7 +1324,7 @@ export interface Manifest {
   orphan?: boolean | null;
   /** A prune leaves it as it is. */
   protect?: boolean | null;
-  /** The `Provider` that runs a schedule; left out: `native`, this scheduler. Changing it moves the schedule. */
+  /** The `Provider` that runs a schedule. Default: `native`, this scheduler. Changing it moves the schedule. */
   provider?: string | null;
   /** Another name by which policies select it. */
   region?: string | null;
@@ -1267,19 +1336,19 @@ export interface Manifest {
 export interface Member {
   /** Base URL of its API. */
   api: string;
-  /** Milliseconds by which its wall clock is ahead of the answering node's, measured within the last seconds. */
+  /** Milliseconds by which its wall clock is ahead of the responding node's, measured within the last seconds. */
   clock_ahead_ms: number | null;
-  /** The highest feature level that its version reads, as it said within the last seconds. */
+  /** The highest feature level that the node supports, as reported within the last few seconds. */
   feature_level: number | null;
-  /** It leads, as far as the answering node knows. */
+  /** It leads, as far as the responding node knows. */
   leader: boolean;
   /** The `node_id` in its configuration. */
   name: number;
-  /** Its id: its `node_id`, or the number that it drew when it replaced a lost disk. */
+  /** The node's id: its `node_id`, or an id generated when it replaced a lost disk. */
   node: number;
   /** Host and port of its peer listener. */
   peer: string;
-  /** Last index known to be on it (told by the leader only). */
+  /** Last log index known to be replicated to this node. Only the leader reports it. */
   replicated_index: number | null;
   /** It votes, and counts for a majority. */
   voter: boolean;
@@ -1288,15 +1357,15 @@ export interface Member {
 /** What to do with occurrences that are later than the threshold. */
 export type Misfire = "skip" | "fire_latest" | "fire_all";
 
-/** The misfire policy of a schedule. */
+/** How a schedule handles occurrences that it missed, for example during an outage. */
 export interface MisfirePolicy {
-  /** Most executions created for one gap, 1 to 10,000. For `fire_all` only. */
+  /** Maximum number of executions created for one period of missed occurrences, 1 to 10,000. For `fire_all` only. */
   catch_up_max?: number | null;
   /** Occurrences created in a span while catching up, as `count/unit` with unit `s`, `m` or `h`. For `fire_all` only. */
   catch_up_rate?: string | null;
   /** From 0s to 365d. */
   catch_up_window?: Span | null;
-  /** Which occurrences of a gap run. */
+  /** Which of the missed occurrences run. */
   policy?: Misfire | null;
   /** From 3s to 365d. */
   threshold?: Span | null;
@@ -1322,15 +1391,15 @@ export interface Moves {
   next_cursor: string | null;
 }
 
-/** One call that a worker may make. It is on record as possibly applied. */
+/** One request that a worker may send to a provider. It is recorded as possibly applied. */
 export interface Mutation {
-  /** Give the call up so long after the report was sent. */
+  /** Abandon the request this long after sending the report. */
   deadline_ms: number;
   /** Delete it; otherwise create or replace it. */
   delete: boolean;
   /** Whether it is switched on. */
   enabled: boolean;
-  /** Keep it, also after a deletion, and refuse lower ones. A repeat has the same. */
+  /** A fencing value. Store it, even after a deletion, and reject lower values. A retry has the same value. */
   fence: number;
   /** The job. */
   name: string;
@@ -1344,7 +1413,7 @@ export interface Mutation {
   version: number;
 }
 
-/** A token with its secret, which is told this once. */
+/** A token with its secret. The secret is shown only once. */
 export interface NewToken {
   /** What to send: `Authorization: Bearer …`. Nobody can read it again. */
   secret: string;
@@ -1362,7 +1431,7 @@ export interface NextOccurrence {
   nominal_at: Instant;
 }
 
-/** Answer of `…/{schedule}/next`. */
+/** Response body of `…/{schedule}/next`. */
 export interface NextOccurrences {
   /** The rule has none after these. */
   exhausted: boolean;
@@ -1374,35 +1443,35 @@ export interface NextOccurrences {
   warnings: Warning[];
 }
 
-/** What is told, and to whom. Each notice is an execution of its own with the event as payload. */
+/** Which events send a notification, and where. Each notification is a separate execution with the event as its payload. */
 export interface Notify {
   /** From 0s to 30d. */
   at_most_every?: Span | null;
-  /** Instead of `kind`: a node makes this call, with the event as its body. Left out in the basic view. */
+  /** An HTTP request for a node to send with the event as its body, instead of `kind`. Omitted in the basic view. */
   http?: HttpCall | null;
-  /** Handler that their worker must have; left out: `notice`. */
+  /** The kind of the notification executions. Default: `notice`. */
   kind?: string | null;
   /**
-   * `dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-   * `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`. Left out beside `http`:
-   * `failed`; of a brake `brake_engaged`.
+   * Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired) and `succeeded`. Schedules also have
+   * `skipped`, `paused_itself` and `not_succeeded_within:2h` (with any duration). Circuit breakers have `brake_engaged`
+   * and `brake_released`. With `http`, the default is `failed`, or `brake_engaged` for a circuit breaker.
    */
   on?: string[] | null;
-  /** Queue of the notices. */
+  /** The queue for the notifications. */
   queue?: string | null;
 }
 
-/** What became of a nominal time. */
+/** Whether an occurrence created an execution or was skipped. */
 export type OccurrenceKind = "execution" | "skipped";
 
 /** The reasons of an `OccurrenceRecord`: those of executions and those of skips. */
 export type OccurrenceReason = FinalReason | SkipReason;
 
-/** One record of a schedule's ledger: an execution, or a run of nominal times that did not run for one reason. */
+/** One record in a schedule's history: an execution, or consecutive occurrences that were skipped for the same reason. */
 export interface OccurrenceRecord {
   /** `count` is a lower bound. */
   at_least: boolean;
-  /** The open execution in the way, for `overlap`. */
+  /** For `overlap`: the open execution that caused the skip. */
   blocker: string | null;
   /** Why its execution was created; `triggered`: by hand. */
   cause: Cause | null;
@@ -1410,13 +1479,13 @@ export interface OccurrenceRecord {
   count: number;
   /** Id of its execution; `null`: it did not run. */
   execution_id: string | null;
-  /** Which schedule of that name. */
+  /** Distinguishes the schedule from an earlier schedule with the same name. */
   incarnation: number | null;
-  /** What became of it. */
+  /** Whether the record is an execution or a skip. */
   kind: OccurrenceKind;
-  /** The lost wall time, for `dst_gap`; of several, the first one. */
+  /** For `dst_gap`: the first local time that did not exist. */
   local: string | null;
-  /** The last one of several lost wall times. */
+  /** The last local time that did not exist, if there were several. */
   local_last: string | null;
   /** The nominal time, or the first one of a run of skips; `null`: triggered by hand. */
   nominal_at: Instant | null;
@@ -1439,47 +1508,47 @@ export interface OnCompleted {
 /** What to do when the unique key is held by an open execution. */
 export type OnConflict = "reject" | "return_existing" | "replace" | "buffer_one";
 
-/** Open executions by state. They are shown for at most the first hundred; `total` is exact. */
+/** Open executions by state. The counts by state cover at most the first 100; `total` is exact. */
 export interface OpenCounts {
-  /** Those that wait for their next attempt. */
+  /** Executions that are waiting for their next attempt. */
   backing_off: number;
-  /** Those that a worker has. */
+  /** Executions that a worker is running. */
   leased: number;
-  /** Those that may be leased now. */
+  /** Executions that can be leased now. */
   ready: number;
   /** All open executions of the schedule. */
   total: number;
-  /** Those that are due later. */
+  /** Executions that are due later. */
   waiting: number;
 }
 
-/** A piece of bulk work, with its progress. */
+/** A bulk operation, with its progress. */
 export interface Operation {
   /** What is done. */
   action: OperationAction;
-  /** `matched` and `left` are lower bounds: not everything was looked at. */
+  /** Whether `matched` and `left` are lower bounds, because not all items were examined. */
   at_least: boolean;
-  /** Executions that it makes first. */
+  /** Number of canary executions that the operation creates first. */
   canary: number;
-  /** When. */
+  /** When the operation was started. */
   created_at: Instant;
-  /** Who began it. */
+  /** Who started the operation. */
   created_by: string;
-  /** Things that it dealt with. */
+  /** Number of items processed. */
   done: number;
   /** When it ended. */
   ended_at: Instant | null;
   /** The executions that it made. */
   executions: OperationExecutions;
-  /** To what. */
+  /** Selects the objects to act on. */
   filter: OperationFilter;
-  /** The first nominal time of a backfill at the earliest. */
+  /** Start of a backfill's range (inclusive). */
   from: Instant | null;
-  /** When the deletion of a tenant begins to remove things. Until then an abort loses nothing. */
+  /** When a tenant deletion starts removing data. An abort before then loses nothing. */
   hold_until: Instant | null;
-  /** What is left of `matched`. */
+  /** Number of matched items that remain. */
   left: number;
-  /** What matched when it began. */
+  /** Number of items that matched at the start. */
   matched: number;
   /** Share of failures above which it pauses itself, in percent. */
   max_failed: number;
@@ -1487,31 +1556,31 @@ export interface Operation {
   operation: string | null;
   /** Who paused it, when and why; by `operation`: it paused itself. */
   paused: Paused | null;
-  /** Time in which it comes up to that; `null`: at once. */
+  /** Time over which the operation ramps up to `rate`; `null`: no ramp. */
   ramp: Span | null;
-  /** Most things dealt with in a second. */
+  /** Maximum number of items processed per second. */
   rate: number;
-  /** Why. */
+  /** The reason that the user gave. */
   reason: string | null;
-  /** Why the last one was refused. */
+  /** The error of the last item that could not be processed. */
   refusal: OperationObstacle | null;
-  /** Things that it could not deal with. */
+  /** Number of items that could not be processed. */
   refused: number;
-  /** In a dry run, the first things that match. */
+  /** In a dry run, the first matching items. */
   sample: string[];
   /** What an update changes. */
   set: ScheduleChanges | null;
-  /** Where it stands. */
+  /** The operation's state. */
   state: OperationState;
-  /** Tenant whose work it is about. */
+  /** The tenant whose work is affected. */
   tenant: string;
-  /** The end of its range. */
+  /** End of a backfill's range (exclusive). */
   to: Instant | null;
-  /** Why it does not go on just now; it tries again by itself. */
+  /** Why the operation is waiting. It retries automatically. */
   waits_for: OperationObstacle | null;
 }
 
-/** What an operation does with everything that it finds. */
+/** The action that a bulk operation applies to each matching object. */
 export type OperationAction =
   | "replay"
   | "discard"
@@ -1523,11 +1592,11 @@ export type OperationAction =
   | "update_schedules"
   | "delete_tenant";
 
-/** What became of the executions that an operation made. */
+/** Counts of the executions that an operation created. */
 export interface OperationExecutions {
-  /** How many failed at it. */
+  /** Number of executions whose first attempt failed. */
   failed: number;
-  /** How many there are; `GET …/executions?operation=` lists them. */
+  /** Number of executions created. `GET …/executions?operation=` lists them. */
   made: number;
   /** How many are not final. */
   open: number;
@@ -1535,7 +1604,7 @@ export interface OperationExecutions {
   tried: number;
 }
 
-/** Which work of the tenant is meant, by the same words as in lists. What is left out does not count. */
+/** Selects the tenant's work, with the same filters as list requests. Omitted fields match everything. */
 export interface OperationFilter {
   /** Only executions that were due at or after it. */
   due_from?: Instant | null;
@@ -1557,21 +1626,21 @@ export interface OperationFilter {
   state?: ExecutionState[] | null;
 }
 
-/** Why something was not done. */
+/** The reason why an operation could not process an item or cannot continue. */
 export interface OperationObstacle {
   /**
-   * A problem code, as the same call on one object would answer; or `executions_open`: what the operation made needs
-   * workers.
+   * The problem code that the same request on one object would return, or `executions_open` if the operation is waiting
+   * for workers to run its executions.
    */
   code: string;
-  /** For people. */
+  /** A human-readable explanation. */
   detail: string;
 }
 
-/** Where an operation stands. */
+/** The state of an operation. */
 export type OperationState = "running" | "paused" | "done" | "aborted";
 
-/** What becomes of an execution whose `run_if` cannot hold any more. */
+/** What happens to an execution whose `run_if` can no longer be met. */
 export type Otherwise = "cancel" | "dead_letter";
 
 /** What to do when an occurrence arrives while an execution of its schedule is open. */
@@ -1579,23 +1648,26 @@ export type Overlap = "allow" | "skip" | "buffer_one" | "buffer" | "cancel_runni
 
 /** The overlap policy of a schedule. */
 export interface OverlapPolicy {
-  /** Most occurrences kept for later. For `buffer` only, where it is 10 when left out. */
+  /** Maximum number of occurrences kept for later. For `buffer` only, where it is 10 when left out. */
   buffer?: number | null;
   /** Which one is skipped when the buffer is full. For `buffer` only, where it is `newest` when left out. */
   drop?: BufferDrop | null;
-  /** Most open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`. */
+  /** Maximum number of open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`. */
   max_open?: number | null;
   /** What happens to the new occurrence. */
   policy?: Overlap | null;
 }
 
-/** Answer of `/v1/overview`. */
+/** Response body of `/v1/overview`. */
 export interface Overview {
-  /** The worst twenty. */
+  /** The 20 most severe problems. */
   concerns: Concern[];
-  /** The last hour, or the time since the leader took office; `null`: the token does not reach everything. */
+  /**
+   * Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or
+   * queues.
+   */
   hour: Activity | null;
-  /** The same by minute, oldest first; the last one is not over. */
+  /** Activity by minute, oldest first. The last minute is incomplete. */
   minutes: Activity[];
   /** How many more were found. */
   more: number;
@@ -1604,21 +1676,21 @@ export interface Overview {
 /** What to do with a one-time instant that is already past. */
 export type PastPolicy = "run" | "reject";
 
-/** Body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster. */
+/** Request body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster. */
 export interface Pause {
   /** From 0s to 1d. */
   ramp?: Span | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
   /** When the pause ends by itself; not with `:resume`. */
   until?: Instant | null;
 }
 
-/** Body of `:pause` of a schedule. */
+/** Request body of `:pause` of a schedule. */
 export interface PauseSchedule {
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
-  /** When the pause ends by itself; left out: on resume only. */
+  /** When the schedule resumes automatically. If omitted, it stays paused until resumed. */
   until?: Instant | null;
 }
 
@@ -1626,7 +1698,7 @@ export interface PauseSchedule {
 export interface Paused {
   /** Who asked: a name, `anonymous`, or `schedule` when a schedule paused itself. */
   by: string;
-  /** Why, in their words. */
+  /** The reason that the user gave. */
   reason?: string | null;
   /** When it was paused. */
   since: Instant;
@@ -1644,11 +1716,11 @@ export interface Plan {
   author: Attribution;
   /** Changes in all. */
   change_count: number;
-  /** Only in the answer that creates it: the first page of its changes. */
+  /** The first page of changes. Present only in the response that creates the plan. */
   changes: PlanChange[];
-  /** Of a plan with more than 1,000 changes. They share its approvals, and are applied in order. */
+  /** The parts of a plan with more than 1,000 changes. They share its approvals and are applied in order. */
   children: ChildPlan[];
-  /** Whose resources it changes. */
+  /** The collection that the plan changes. */
   collection: string;
   /** Changes by action. */
   counts: Record<string, number>;
@@ -1656,11 +1728,14 @@ export interface Plan {
   detail: string;
   /** It cannot be applied from then on. */
   expires_at: Instant;
-  /** What policies say of it, the gravest first. */
+  /** Policy findings, most severe first. */
   findings: PolicyFinding[];
   /** How long its deletions are held. */
   hold: Span;
-  /** Only in that answer: the first 1,000 resources that have no manifest and stay, being protected or not pruned. */
+  /**
+   * The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off. Present
+   * only in the response that creates the plan.
+   */
   kept: string[];
   /** SHA-256 of what it does. */
   plan_hash: string;
@@ -1668,12 +1743,17 @@ export interface Plan {
   plan_id: string;
   /** Version of the set of policies by which it was evaluated. */
   policy_version: number;
-  /** Who ended it. */
+  /** Who rejected the plan. */
   rejected: Attribution | null;
   /** Where the manifests came from. */
   source_ref: string | null;
-  /** Where it stands, by its latest evaluation. */
+  /** The plan's status at its latest evaluation. */
   status: PlanStatus;
+  /**
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+   * write, and only if there are any.
+   */
+  warnings?: Warning[];
 }
 
 /** What a plan does to one resource. */
@@ -1688,7 +1768,7 @@ export interface PlanChange {
   resource: string;
 }
 
-/** Body of an approval, a rejection or an apply. */
+/** Request body of an approval, a rejection or an apply. */
 export interface PlanDecision {
   /** The whole hash of the plan that was reviewed. */
   plan_hash: string;
@@ -1708,7 +1788,7 @@ export interface PlanField {
   path: string;
 }
 
-/** Where a plan stands. */
+/** The status of a plan. */
 export type PlanStatus =
   | "draft"
   | "empty"
@@ -1732,7 +1812,7 @@ export interface PlannedOccurrence {
   nominal_at: Instant;
 }
 
-/** What one rule says of a plan. */
+/** The result of checking a plan against one rule. */
 export interface PolicyFinding {
   /** What is wrong. */
   detail: string;
@@ -1762,15 +1842,18 @@ export interface PolicyRules {
   approvers?: Approvers | null;
   /** Globs that none of these may match. */
   denied_commands?: string[] | null;
-  /** Most changes of one plan. */
+  /** Maximum number of changes of one plan. */
   max_changes?: number | null;
-  /** Most deletions and releases of one plan. */
+  /** Maximum number of deletions and releases of one plan. */
   max_deletes?: number | null;
-  /** Most concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`. */
+  /** Maximum number of concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`. */
   max_in_flight?: Record<string, number> | null;
-  /** Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more. */
+  /**
+   * Maximum percentage of the collection's resources in scope that one plan can update or prune, if there are ten or
+   * more.
+   */
   max_percent?: number | null;
-  /** Most resources in scope that one collection may have. */
+  /** Maximum number of resources in scope that one collection may have. */
   max_resources?: number | null;
   /** From 1s to 3650d. */
   min_interval?: Span | null;
@@ -1802,17 +1885,17 @@ export interface PolicyScope {
 
 /** The `spec` of a manifest of kind `Policy`. */
 export interface PolicySpec {
-  /** Until then the previous version holds; left out: it takes effect at once. */
+  /** When this version takes effect; the previous version applies until then. Default: at once. */
   effective_at?: Instant | null;
-  /** What must be true of them. */
+  /** The rules that changes in scope must satisfy. */
   rules?: PolicyRules | null;
-  /** The changes that it is about; left out: all. */
+  /** The changes that the policy applies to. Default: all. */
   scope?: PolicyScope | null;
-  /** Left out: `active`. */
+  /** Default: `active`. */
   status?: PolicyStatus | null;
 }
 
-/** Whether a policy counts. */
+/** Whether a policy is evaluated and enforced. */
 export type PolicyStatus = "draft" | "shadow" | "active" | "retired";
 
 /** A version of a policy that is in effect, or will be. */
@@ -1821,7 +1904,7 @@ export interface PolicyVersion {
   effective_at: Instant;
   /** The `name` of its manifest. */
   policy_id: string;
-  /** What must be true of them. */
+  /** The rules that changes in scope must satisfy. */
   rules: PolicyRules;
   /** The changes that it is about. */
   scope: PolicyScope;
@@ -1831,15 +1914,15 @@ export interface PolicyVersion {
   version: number;
 }
 
-/** Keeps an execution for some workers, for a time after each attempt is due. Then any worker may have it. */
+/** Reserves an execution for preferred workers for a time after each attempt is due. After that, any worker can claim it. */
 export interface Preference {
-  /** Labels that those workers show, 1 to 32. Default: `{}`. */
+  /** Labels that the preferred workers have, 1 to 32. Default: `{}`. */
   labels?: Record<string, string>;
   /** From 1ms to 1d. */
   wait?: Span | null;
 }
 
-/** Body of `schedules:preview`: a rule whose times are wanted. */
+/** Request body of `schedules:preview`: the rule to preview. */
 export interface Preview {
   /** Occurrences strictly later than this; default: now. */
   after?: Instant | null;
@@ -1853,7 +1936,7 @@ export interface Preview {
   tenant?: string | null;
 }
 
-/** Answer of `schedules:preview`: when the rule would fire, and how it was read. */
+/** Response body of `schedules:preview`: when the rule would fire, and how it was read. */
 export interface PreviewResult {
   /** The rule in words. */
   description: string;
@@ -1865,7 +1948,7 @@ export interface PreviewResult {
   occurrences: PreviewedOccurrence[];
   /** Zone data release used. */
   tzdata: string;
-  /** What in the rule may surprise. */
+  /** Warnings about behaviour of the rule that may be unexpected. */
   warnings: Warning[];
   /** Clock changes of the zone inside the range shown; at most 20. */
   zone_changes: ZoneChange[];
@@ -1883,16 +1966,16 @@ export interface PreviewedOccurrence {
   reason: string;
 }
 
-/** An error answer (`application/problem+json`). */
+/** An error response (`application/problem+json`). */
 export interface Problem {
   /**
-   * The execution in the way, for `overlap` and `unique_key_held`; for `idempotency_conflict` the one that the key's
-   * first request was answered with.
+   * The blocking execution, for `overlap` and `unique_key_held`. For `idempotency_conflict`, the execution that the
+   * key's first request returned.
    */
   blocker?: string | null;
   /** One of the documented codes. */
   code: string;
-  /** What is in use, or what was sent, where a limit was met. */
+  /** The current usage, or the value sent, when a limit was reached. */
   current?: number | null;
   /** Revision of the object now, for `revision_mismatch` and `already_exists`. */
   current_revision?: string | null;
@@ -1900,7 +1983,7 @@ export interface Problem {
   detail: string;
   /** The places in the request that are wrong. */
   errors: FieldError[];
-  /** Value of the limit that was met. */
+  /** The value of the limit that was reached. */
   limit?: number | null;
   /** The quota that is used up, for `quota_exceeded`. */
   quota?: string | null;
@@ -1922,7 +2005,7 @@ export interface Problem {
 export interface ProviderInstance {
   /** What to do; `null`: nothing. */
   action: string | null;
-  /** The state of its brake; `null`: it has none. */
+  /** The state of the provider's circuit breaker; `null` if it has none. */
   breaker: BrakeState | null;
   /** The `name` of its manifest. */
   name: string;
@@ -1930,21 +2013,21 @@ export interface ProviderInstance {
   paused: boolean;
   /** Name of its queue, and of the schedule of its scans in the tenant `sys`. */
   queue: string;
-  /** Those whose answer was lost, and whose outcome an observation told. */
+  /** Number of requests whose response was lost and whose outcome was later observed. */
   resolved_total: number;
-  /** Time from these calls to these observations, in sum. */
+  /** Total time from those requests to their observations. */
   resolved_total_ms: number;
   /** Why its last scan was incomplete. */
   scan_error: string | null;
-  /** Calls that were allowed, since it was created. */
+  /** Number of requests authorised since the provider was created. */
   sent_total: number;
   /** Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there. */
   settings: ProviderSpec;
   /** Its last scan was incomplete, or none was complete for three scan periods. */
   stale: boolean;
-  /** Those that it throttled. */
+  /** Number of requests that the provider throttled. */
   throttled_total: number;
-  /** What it is. */
+  /** The type of the provider. */
   type: ProviderType;
   /** Jobs without a manifest in its last complete scan. */
   unmanaged: number;
@@ -1970,7 +2053,10 @@ export interface ProviderJob {
   owner?: string | null;
   /** Why the provider will not run it. */
   problem?: string | null;
-  /** Its definition, in the form of a manifest's `spec`. In answers `null` if the token does not see payloads. */
+  /**
+   * The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read
+   * payloads.
+   */
   spec?: Json;
 }
 
@@ -1979,13 +2065,13 @@ export interface ProviderJob {
  * same name.
  */
 export interface ProviderSpec {
-  /** The brake of its queue; left out: one with the defaults. */
+  /** The circuit breaker of the provider's queue. Default: a circuit breaker with default settings. */
   breaker?: Brake | null;
   /** The cluster that it is part of, for caps of policies. */
   cluster?: string | null;
-  /** Most steps at once; left out: 4. */
+  /** Maximum number of steps at once. Default: 4. */
   max_in_flight?: number | null;
-  /** How many attempts may begin in a span of time; left out: no bound. */
+  /** How many attempts may begin in a span of time. Default: no limit. */
   rate?: Rate | null;
   /** From 1s to 1d. */
   scan_every?: Span | null;
@@ -1995,11 +2081,11 @@ export interface ProviderSpec {
   settle?: Span | null;
   /** From 0s to 30d. */
   soak?: Span | null;
-  /** In which it reads cron expressions; left out: UTC. */
+  /** The time zone in which the provider evaluates cron expressions. Default: UTC. */
   time_zone?: string | null;
   /** From 0s to 30d. */
   token_ttl?: Span | null;
-  /** What it is. */
+  /** The type of the provider. */
   type: ProviderType | null;
   /** From 0s to 30d. */
   unknown_budget?: Span | null;
@@ -2008,7 +2094,7 @@ export interface ProviderSpec {
 /** What a provider is. It decides which `spec` its schedules may have. */
 export type ProviderType = "worker" | "http" | "pg_cron" | "crontab";
 
-/** Body of `PUT /v1/tzdata`: a release of the IANA time zone database. */
+/** Request body of `PUT /v1/tzdata`: a release of the IANA time zone database. */
 export interface PutTzdata {
   /** Its name, such as `2026f`. */
   release: string;
@@ -2019,46 +2105,49 @@ export interface PutTzdata {
 /** Why nothing is sent for a resource. */
 export type QuarantineCause = "conflict" | "flapping" | "unresolved" | "drift";
 
-/** A named line of work, served by workers of every tenant. */
+/** A named queue of executions, which tenants share. */
 export interface Queue {
   /** From 1s to 30d. */
   ageing?: Span | null;
   /** Tenants that may use it; `null`: all. */
   allowed_tenants?: string[] | null;
-  /** Settings for work that names none of its own. */
+  /** Default settings for submissions and schedules in this queue. */
   defaults?: QueueDefaults | null;
-  /** Most live leases; the rest waits. `null`: no bound. */
+  /** Maximum number of concurrent leases; other executions wait. `null`: no limit. */
   max_leased?: number | null;
-  /** `max_leased` for each concurrency key that has none of its own. `null`: no bound. */
+  /** `max_leased` for each concurrency key that has none of its own. `null`: no limit. */
   max_leased_per_key?: number | null;
   /**
-   * Most executions that are waiting or ready; for one more, submitting is refused and an occurrence is skipped.
-   * `null`: no bound.
+   * Maximum number of waiting or ready executions. At the limit, submissions are rejected and occurrences are skipped.
+   * `null`: no limit.
    */
   max_pending?: number | null;
   /** Which ready execution is granted first. */
   order?: QueueOrder | null;
   /** Its name; must equal the one in the path. */
   queue?: string | null;
-  /** How many leases may be granted in a span of time; the rest waits. `null`: no bound. */
+  /** Rate limit for granting leases; other executions wait. `null`: no limit. */
   rate?: Rate | null;
   /** How long final executions are kept. */
   retention?: QueueRetention | null;
   /** Opaque; the ETag. Checked in a request if present. */
   revision?: string | null;
-  /** What the server knows of it; ignored in a request. */
+  /** Current status, set by the server and ignored in requests. */
   status?: QueueStatus | null;
-  /** Weights of tenants in this queue, 1 to 10,000; others have their own. */
+  /** Weights of tenants in this queue, 1 to 10,000. Tenants not listed use their own weight. */
   weights?: Record<string, number> | null;
 }
 
-/** What a submission, or a schedule when it is written, gets for a field that it leaves out. What exists does not change. */
+/**
+ * Defaults for fields that a submission or a schedule omits. They apply at write time, so existing executions and
+ * schedules do not change.
+ */
 export interface QueueDefaults {
   /** 0 to 9; 9 goes first. */
   priority?: number | null;
-  /** Taken as a whole, by work without any `retry`. */
+  /** Default retry policy. Used only if `retry` is omitted entirely; fields are not merged. */
   retry?: RetryPolicy | null;
-  /** Taken as a whole, by work without any `timeouts`. */
+  /** Default timeouts. Used only if `timeouts` is omitted entirely; fields are not merged. */
   timeouts?: Timeouts | null;
 }
 
@@ -2066,9 +2155,9 @@ export interface QueueDefaults {
 export type QueueOrder = "fair_first" | "priority_first";
 
 /**
- * How long final executions are kept at least; `null`: the cluster's default. History is dropped in whole classes, so a
- * span counts as the next of 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d and 400 d. How long an execution is kept
- * is settled when it ends: a later change, shorter or longer, does not touch what has ended already.
+ * Minimum time to keep finished executions; `null` means the cluster's default. A duration is rounded up to 1 h, 6 h, 1
+ * d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d or 400 d. Retention is fixed when an execution finishes, so later changes do not
+ * affect finished executions.
  */
 export interface QueueRetention {
   /** From 1h to 400d. */
@@ -2079,10 +2168,12 @@ export interface QueueRetention {
   succeeded?: Span | null;
 }
 
-/** Answer of `…/stats`: how much waits in a queue, and for how long. */
+/** Response body of `…/stats`: the size and age of a queue's backlog. */
 export interface QueueStats {
   /** Open executions of all tenants. */
   backlog: Backlog;
+  /** The queue's dead letter limit, and how many dead letters the server removed. */
+  dead_letters: DeadLetterStats;
   /** Due time of the ready execution that has waited longest. */
   oldest_due_at: Instant | null;
   /** How long that one has been waiting. */
@@ -2093,11 +2184,11 @@ export interface QueueStats {
   tenants: TenantStats[];
 }
 
-/** What the server knows of a queue. */
+/** The current status of a queue. */
 export interface QueueStatus {
   /** Open executions of all tenants. */
   backlog: Backlog;
-  /** When it came into being. */
+  /** When the queue was created. */
   created_at: Instant | null;
   /** Who paused it, when and why; `null`: it is not paused. */
   paused: Paused | null;
@@ -2105,7 +2196,7 @@ export interface QueueStatus {
 
 /** A rate: `count` grants per `per`, with at most `burst` at one instant. */
 export interface Rate {
-  /** Grants allowed at one instant after a rest: 1 to 1,000,000. */
+  /** Maximum number of grants at once after an idle period: 1 to 1,000,000. */
   burst?: number | null;
   /** Grants allowed in `per`: 1 to 1,000,000. */
   count: number;
@@ -2115,7 +2206,7 @@ export interface Rate {
 
 /** What is known of a job at its provider. */
 export interface ReconciliationCheckpoint {
-  /** Who saw it. */
+  /** Version of the adapter that observed the job. */
   adapter_version: string | null;
   /** How far scans have come: when the provider's last complete one began. */
   cursor: Instant | null;
@@ -2139,23 +2230,23 @@ export interface ReconciliationCheckpoint {
   updated_at: Instant | null;
 }
 
-/** One lease given back; no attempt is spent. */
+/** One lease to release. It does not count as an attempt. */
 export interface ReleaseItem {
-  /** Number of the attempt, as its lease names it. */
+  /** The lease's attempt number. */
   attempt: number;
-  /** How long it rests before it may be leased again; at most 24 h. */
+  /** Delay before the execution can be leased again, at most 24 h. */
   delay_ms?: number | null;
-  /** Id of the execution, as its lease names it. */
+  /** The lease's execution id. */
   execution_id: string;
-  /** Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes. */
+  /** The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes. */
   fencing_token: number;
-  /** Why, in words for people; at most 1 KiB, kept with the attempt. */
+  /** A human-readable reason, at most 1 KiB, stored with the attempt. */
   reason?: string | null;
 }
 
-/** Body of `leases:release`: work that is given back. */
+/** Request body of `leases:release`: work that is given back. */
 export interface ReleaseLeases {
-  /** What is given back, at most 1,000; each has an answer of its own. */
+  /** The leases to release, at most 1,000; each has its own result. */
   leases: ReleaseItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
@@ -2163,11 +2254,11 @@ export interface ReleaseLeases {
 
 /** One lease to renew, with the progress of its work. */
 export interface RenewItem {
-  /** Number of the attempt, as its lease names it. */
+  /** The lease's attempt number. */
   attempt: number;
-  /** Id of the execution, as its lease names it. */
+  /** The lease's execution id. */
   execution_id: string;
-  /** Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes. */
+  /** The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes. */
   fencing_token: number;
   /** New length, from now on: 1 s to 24 h; `null`: as before. */
   lease_ms?: number | null;
@@ -2175,61 +2266,61 @@ export interface RenewItem {
   progress?: Json;
 }
 
-/** Body of `leases:renew`: the worker is still at it. */
+/** Request body of `leases:renew`, which extends leases. */
 export interface RenewLeases {
-  /** Leases to renew, at most 1,000; each has an answer of its own. */
+  /** Leases to renew, at most 1,000; each has its own result. */
   leases: RenewItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
 
-/** Body of `:replay`; may be left out. */
+/** Request body of `:replay`; optional. */
 export interface Replay {
   /**
-   * Run it once more although it was replayed; else the replay that there is answers. One that ended as
-   * `dependency_unmet` then waits for nothing.
+   * Replay the dead letter even if it was replayed before; without `force`, the response is the existing replay. With
+   * `force`, an execution that ended as `dependency_unmet` runs without waiting for its dependencies.
    */
   force?: boolean | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
-/** What an item of a report says. */
+/** The outcome that a report item states. */
 export type ReportAction = "complete" | "fail" | "release";
 
 /** One item of a report: `action` says which of the other fields may be there. */
 export interface ReportItem {
-  /** What became of the work. Required. */
+  /** The outcome of the work. Required. */
   action: ReportAction;
-  /** Number of the attempt, as its lease names it. */
+  /** The lease's attempt number. */
   attempt: number;
-  /** For `release`: how long it rests before it may be leased again; at most 24 h. */
+  /** For `release`: delay before the execution can be leased again, at most 24 h. */
   delay_ms?: number | null;
   /** For `fail`: what went wrong. */
   error?: WorkerError | null;
-  /** Id of the execution, as its lease names it. */
+  /** The lease's execution id. */
   execution_id: string;
-  /** Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes. */
+  /** The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes. */
   fencing_token: number;
-  /** For `release`: why, in words for people; at most 1 KiB. */
+  /** For `release`: a human-readable reason, at most 1 KiB. */
   reason?: string | null;
   /** For `complete`: kept with the execution; at most 64 KiB. */
   result?: Json;
-  /** For `fail`: the worker's own delay, cut to `max_backoff`. */
+  /** For `fail`: a retry delay that overrides the retry policy's, limited to `max_backoff`. */
   retry_in_ms?: number | null;
   /** For `fail`; `false`: dead-letter at once. */
   retryable?: boolean | null;
 }
 
-/** Body of `leases:report`: completions, failures and releases in one call. */
+/** Request body of `leases:report`: completions, failures and releases in one request. */
 export interface ReportLeases {
-  /** What became of the leases, at most 1,000; each has an answer of its own. */
+  /** The outcomes of the leases, at most 1,000; each has its own result. */
   leases: ReportItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
 
-/** The answer to one item of renew, complete, fail, release or report. */
+/** The result of one item in a renew, complete, fail, release or report request. */
 export interface ReportResult {
   /** Number of the attempt, from the request. */
   attempt: number;
@@ -2247,7 +2338,7 @@ export interface ReportResult {
   next_attempt_at?: Instant | null;
   /** What ended the lease. Only with `lease_lost`. */
   reason?: LostReason | null;
-  /** A repeat of an accepted report. Only with `ok`. */
+  /** Whether this repeats a report that was already accepted. Only with `ok`. */
   replayed?: boolean | null;
   /** State of the execution now. Only with `ok`. */
   state?: ExecutionState | null;
@@ -2255,33 +2346,33 @@ export interface ReportResult {
   status: ReportStatus;
 }
 
-/** Answer of renew, complete, fail, release and report. */
+/** Response body of renew, complete, fail, release and report requests. */
 export interface ReportResults {
-  /** An operator wants this worker to claim no more: finish, and sign off. */
+  /** An operator is draining this worker: it should stop claiming, finish its work and sign off. */
   drain: boolean;
-  /** One answer for each item, in request order. */
+  /** One result for each item, in request order. */
   results: ReportResult[];
-  /** The cluster's clock when the answer was made. */
+  /** The cluster's time when the response was created. */
   server_time: Instant | null;
 }
 
-/** Whether a call on a lease was accepted. */
+/** Whether a renewal or report was accepted. */
 export type ReportStatus = "ok" | "lease_lost";
 
-/** Body of `:reschedule`: exactly one of `due_at` and `delay`. */
+/** Request body of `:reschedule`: exactly one of `due_at` and `delay`. */
 export interface Reschedule {
   /** From 0s to 3650d. */
   delay?: Span | null;
-  /** When it may run; an instant in the past: at once. */
+  /** The new due time. A time in the past makes the execution due at once. */
   due_at?: Instant | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
 /** What an operator asks for a resource at a provider. */
 export type ResourceAction = "reconcile" | "repair" | "approve" | "undo" | "abandon" | "pause" | "resume";
 
-/** Whether a resource is as its manifest says, and what to do if not. */
+/** Whether a resource matches its manifest, and what to do if not. */
 export interface ResourceHealth {
   /** What to do; `null`: nothing. */
   action: string | null;
@@ -2301,13 +2392,13 @@ export interface ResourceHealth {
   paused_until: Instant | null;
   /** Where its manifest wants it. */
   provider: string;
-  /** Why nothing is sent for it. */
+  /** Why the resource is quarantined. No requests are sent for a quarantined resource. */
   quarantine: QuarantineCause | null;
   /** Kind and name, such as `Schedule/billing/close-day`. */
   resource: string;
   /** SHA-256 of the desired state. */
   spec_hash: string;
-  /** All of this in a word. */
+  /** The overall sync state. */
   sync: SyncState;
   /** Who applied that version. */
   updated: Attribution;
@@ -2336,13 +2427,13 @@ export interface ResourceOperation {
   execution_id: string | null;
   /** The provider's last error; `null` also if the token does not see payloads. */
   last_error: string | null;
-  /** A call was allowed, and no observation has told its outcome. */
+  /** Whether a request was authorised and its outcome has not been observed yet. */
   may_have_applied: boolean;
   /** Of a move between two outside providers: due times after the cut that passed before the target was enabled. */
   missed: number;
-  /** Its step does not begin before: the end of a hold or a soak. */
+  /** The earliest start of the current step: the end of a hold or a soak period. */
   next_at: Instant | null;
-  /** Never used again. */
+  /** A unique id that is never reused. */
   operation_id: string;
   /** The plan that wrote the version. */
   plan_id: string;
@@ -2356,17 +2447,17 @@ export interface ResourceOperation {
   request_hash: string;
   /** The id of its resource. */
   resource_id: string;
-  /** The version that it brings about. */
+  /** The version that the operation applies. */
   resource_version: number;
   /** The provider that a move leaves. */
   source: string | null;
-  /** Where it stands. */
+  /** The operation's status. */
   status: StepStatus;
   /** The present one, from 1. */
   step: number;
   /** In order. */
   steps: StepKind[];
-  /** It is a move that `undo` can turn round; everything else goes back by a rollback. */
+  /** Whether this is a move that `undo` can reverse. Other operations are reverted with a rollback. */
   undoable: boolean;
 }
 
@@ -2378,7 +2469,7 @@ export interface ResourceSpec {
   desired_state: Manifest;
   /** The first forced edit of this version; `null`: there was none. */
   drift: Attribution | null;
-  /** It was pruned, and is deleted then. */
+  /** When this pruned resource will be deleted. */
   held_until: Instant | null;
   /** Hashes that were rolled back; `deleted` for a deletion. */
   pinned: string[];
@@ -2388,7 +2479,7 @@ export interface ResourceSpec {
   policy_version: number;
   /** Kind and name, such as `Schedule/billing/close-day`. */
   resource: string;
-  /** Never used again. */
+  /** A unique id that is never reused. */
   resource_id: string;
   /** SHA-256 of `desired_state`. */
   spec_hash: string;
@@ -2396,11 +2487,11 @@ export interface ResourceSpec {
   tenant: string | null;
   /** Who applied it. */
   updated: Attribution;
-  /** Changes by plans, from 1. */
+  /** The version, from 1. It increases when a plan changes the resource. */
   version: number;
 }
 
-/** Answer of `:resume`: what became of the times of the pause. */
+/** Response body of `:resume`: what happened to the occurrences during the pause. */
 export interface ResumeResult {
   /** Executions created for the pause (with `dry_run`: that would be). */
   caught_up: number;
@@ -2410,13 +2501,13 @@ export interface ResumeResult {
   skipped: number;
 }
 
-/** Body of `:resume` of a schedule. */
+/** Request body of `:resume` of a schedule. */
 export interface ResumeSchedule {
-  /** What is caught up of the pause. */
+  /** Which occurrences missed during the pause to run. */
   catch_up?: CatchUp | null;
-  /** Most executions created for the pause, 1 to 60; for `catch_up: all`. */
+  /** Maximum number of executions created for the pause, 1 to 60; for `catch_up: all`. */
   catch_up_max?: number | null;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
@@ -2434,9 +2525,9 @@ export interface RetryDelay {
   total_ms: number;
 }
 
-/** Body of `:retry_now`; may be left out. */
+/** Request body of `:retry_now`; optional. */
 export interface RetryNow {
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
@@ -2460,7 +2551,7 @@ export interface RetryPolicy {
   non_retryable?: string[] | null;
 }
 
-/** Body of `retries:preview`: a policy whose delays are wanted. */
+/** Request body of `retries:preview`: a policy whose delays are wanted. */
 export interface RetryPreview {
   /** How many delays to show, 1 to 1,000. */
   count?: number | null;
@@ -2468,7 +2559,7 @@ export interface RetryPreview {
   retry?: RetryPolicy;
 }
 
-/** Answer of `retries:preview`: the pause after each failed attempt. */
+/** Response body of `retries:preview`: the pause after each failed attempt. */
 export interface RetryPreviewResult {
   /** One for each failed attempt, in order; fewer than asked for when attempts run out. */
   delays: RetryDelay[];
@@ -2476,37 +2567,37 @@ export interface RetryPreviewResult {
   retry: RetryPolicy;
 }
 
-/** One lease to take away. */
+/** One lease to revoke. */
 export interface RevokeItem {
   /** Id of the execution. */
   execution_id: string;
-  /** Only if this is its token; `null`: whatever lease it has. */
+  /** Revoke the lease only if it has this fencing token. With `null`, revoke the execution's current lease. */
   fencing_token?: number | null;
   /** Owner of the execution. */
   tenant?: string | null;
 }
 
-/** Body of `leases:revoke`: an operator takes leases away. Each counts as a lease loss. */
+/** Request body of `leases:revoke`, with which an operator ends leases. Each counts as a lease loss. */
 export interface RevokeLeases {
-  /** Leases to take away, at most 1,000. */
+  /** Leases to revoke, at most 1,000. */
   leases: RevokeItem[];
-  /** Why: for the audit log, and kept as the error of the attempts that end. */
+  /** A reason for the audit log. It is also stored as the error of the attempts that end. */
   reason?: string | null;
 }
 
-/** Answer of `leases:revoke`: how many leases it ended. */
+/** Response body of `leases:revoke`: how many leases it ended. */
 export interface RevokeResult {
   /** Leases that were live and have ended. */
   revoked: number;
 }
 
-/** What a token is for. A token may have several. */
+/** A set of permissions. A token can have several roles. */
 export type Role = "viewer" | "producer" | "worker" | "operator" | "admin";
 
 /** Where an occurrence on an excluded date moves. */
 export type Roll = "next" | "previous";
 
-/** Body of `:rotate`: what becomes of the former secret. */
+/** Request body of `:rotate`. */
 export interface RotateToken {
   /** From 0s to 30d. */
   keep_old?: Span | null;
@@ -2530,9 +2621,9 @@ export interface Rule {
   dialect?: Dialect | null;
   /** What happens to a local time that a clock change removes. */
   dst_gap?: DstGap | null;
-  /** Which pass of a local time that a clock change repeats fires. */
+  /** Which instance fires when a clock change makes a local time occur twice. */
   dst_overlap?: DstOverlap | null;
-  /** No occurrence after it (inclusive). */
+  /** The latest time of an occurrence (inclusive). */
   end_at?: Instant | null;
   /** From 1s to 3650d. */
   every?: Span | null;
@@ -2542,27 +2633,27 @@ export interface Rule {
   iso8601?: string | null;
   /** From 0s to 7d. */
   jitter?: Span | null;
-  /** Most executions that the rule creates; then the schedule is completed. */
+  /** Maximum number of executions that the rule creates; then the schedule is completed. */
   max_occurrences?: number | null;
   /** Where an occurrence on an excluded date moves; `null`: it is skipped. */
   roll?: Roll | null;
   /** RFC 5545 recurrence text, at most 8,000 bytes. */
   rrule?: string | null;
-  /** No occurrence before it (inclusive). */
+  /** The earliest time of an occurrence (inclusive). */
   start_at?: Instant | null;
   /** IANA name of the zone in which the rule is read, such as `Europe/Berlin`. */
   time_zone?: string | null;
 }
 
-/** What a rule means for a plan, the gravest first. */
+/** The effect of a rule on a plan, most severe first. */
 export type RuleEffect = "deny" | "wait" | "approval";
 
 /** How the executions in `after` must end. */
 export type RunIf = "succeeded" | "failed" | "ended";
 
-/** What the server made of a scan. */
+/** The server's evaluation of a scan. */
 export interface ScanAnswer {
-  /** It moved the watermark. */
+  /** Whether the scan was complete and advanced the watermark. */
   complete: boolean;
   /** Resources that look changed, and are observed one by one now. */
   suspects: number;
@@ -2581,29 +2672,29 @@ export interface ScanReport {
 }
 
 /**
- * A rule that produces executions. In a request only `rule` is required; what the server sets (`status`, `incarnation`,
- * `generation`) is ignored there, and `revision` is checked if present.
+ * A rule that creates executions. Only `rule` is required in a request. Fields that the server sets (`status`,
+ * `incarnation`, `generation`) are ignored in requests, and `revision` is checked if present.
  */
 export interface Schedule {
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key?: string | null;
   /** Free text, at most 1 KiB. */
   description?: string | null;
-  /** Accepted changes of the definition, from 1. Set by the server. */
+  /** Version of the definition, from 1. Set by the server. */
   generation?: number | null;
-  /** Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic view. */
+  /** An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view. */
   http?: HttpCall | null;
-  /** Tells it from an earlier schedule of the same name. Set by the server. */
+  /** Distinguishes the schedule from an earlier schedule with the same name. Set by the server. */
   incarnation?: number | null;
-  /** Slots of its concurrency key that a lease takes; left out: one. */
+  /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /** Name of the handler that a worker must have; default: the schedule's id. */
   kind?: string | null;
-  /** Names and values to find it and its executions by, at most 32. */
+  /** Labels for filtering the schedule and its executions, at most 32. */
   labels?: Record<string, string> | null;
   /** What to do with occurrences that are late, after an outage for example. */
   misfire?: MisfirePolicy | null;
-  /** What is told of it and of its executions, and to whom; empty or left out: nothing. */
+  /** Notifications about the schedule and its executions. None if empty or omitted. */
   notify?: Notify | null;
   /** What happens when it will never fire again. */
   on_completed?: OnCompleted | null;
@@ -2611,101 +2702,115 @@ export interface Schedule {
   overlap?: OverlapPolicy | null;
   /** What to do with a one-time instant in the past. */
   past?: PastPolicy | null;
-  /** Final failures in a row after which it pauses itself; `null`: never. */
+  /** The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never. */
   pause_after_failures?: number | null;
-  /** Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls. */
+  /** The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs. */
   payload?: Json;
   /** Workers that get its executions first. */
   prefers?: Preference | null;
   /** Priority of its executions, 0 to 9; 9 goes first. */
   priority?: number | null;
-  /** Name of the queue of its executions, which comes into being when first named. */
+  /** The queue for the schedule's executions. A queue is created on first use. */
   queue?: string | null;
-  /** Labels that a worker must show to get its executions, at most 32. */
+  /** Labels that a worker must have to claim the schedule's executions, at most 32. */
   requires?: Record<string, string> | null;
   /** How often and when a failed attempt of its executions is tried again. */
   retry?: RetryPolicy | null;
-  /** Opaque; the ETag. In a request: only change what still has this revision. */
+  /**
+   * The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+   * matches.
+   */
   revision?: string | null;
   /** When it fires: exactly one kind of rule, and how it is read. */
   rule: Rule;
-  /** Name, unique in the tenant; must equal the one in the path. Minted by `POST` when left out. */
+  /**
+   * The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
+   * omitted.
+   */
   schedule_id?: string | null;
-  /** What the server knows of it; ignored in a request. */
+  /** Current status, set by the server and ignored in requests. */
   status?: ScheduleStatus | null;
   /** Owner; must equal the one in the path. */
   tenant?: string | null;
   /** How long its executions may take. */
   timeouts?: Timeouts | null;
-  /** `basic`: the payload was left out, so this cannot be written; read it with `?view=full`. */
+  /** `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`. */
   view?: View | null;
 }
 
-/** Body of `schedules:batch`: at most 1,000, each as a `PUT` of its own (`schedule_id` required). */
+/**
+ * Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a
+ * `schedule_id`.
+ */
 export interface ScheduleBatch {
   /** The schedules, at most 1,000. */
   items: Schedule[];
 }
 
-/** Answer of `schedules:batch`; each schedule has a result of its own. */
+/** Response body of `schedules:batch`; each schedule has a result of its own. */
 export interface ScheduleBatchResult {
   /** One for each schedule, in request order. */
   items: ScheduleResult[];
+  /**
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+   * write, and only if there are any.
+   */
+  warnings?: Warning[];
 }
 
-/** Settings that each schedule gets. What is left out stays as it is. */
+/** Settings to apply to each schedule. Omitted fields stay unchanged. */
 export interface ScheduleChanges {
   /** 0 to 9; 9 goes first. */
   priority?: number | null;
-  /** Its queue; open executions that no worker has move with it. */
+  /** The new queue. Open executions that are not leased move to it too. */
   queue?: string | null;
-  /** Replaces the whole policy: what is left out of it becomes the default. */
+  /** Replaces the whole retry policy; omitted fields take their defaults. */
   retry?: RetryPolicy | null;
   /** Replaces all time-outs. */
   timeouts?: Timeouts | null;
 }
 
-/** What became of the executions of a schedule that were due on one day. */
+/** The outcomes of a schedule's executions that were due on one day. */
 export interface ScheduleDay {
-  /** Those that somebody, or the overlap policy, cancelled. */
+  /** Executions that a user or the overlap policy cancelled. */
   cancelled: number;
   /** The day in UTC, as `2026-03-29`. */
   date: string;
-  /** Those that were dead-lettered or expired. */
+  /** Executions that were dead-lettered or expired. */
   failed: number;
-  /** Those that ended well. */
+  /** Executions that succeeded. */
   succeeded: number;
-  /** The longest that one of them waited for its first lease. */
+  /** The longest time that an execution waited for its first lease. */
   worst_lateness_ms: number;
 }
 
-/** Answer of `schedules/{schedule}/days`. */
+/** Response body of `schedules/{schedule}/days`. */
 export interface ScheduleDays {
   /** The last 35 days, oldest first; the last one is today. */
   days: ScheduleDay[];
 }
 
-/** A merge patch of `Schedule`: what is left out stays as it is. */
+/** A merge patch of `Schedule`. Omitted fields stay unchanged. */
 export interface SchedulePatch {
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key?: string | null;
   /** Free text, at most 1 KiB. */
   description?: string | null;
-  /** Accepted changes of the definition, from 1. Set by the server. */
+  /** Version of the definition, from 1. Set by the server. */
   generation?: number | null;
-  /** Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic view. */
+  /** An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view. */
   http?: HttpCall | null;
-  /** Tells it from an earlier schedule of the same name. Set by the server. */
+  /** Distinguishes the schedule from an earlier schedule with the same name. Set by the server. */
   incarnation?: number | null;
-  /** Slots of its concurrency key that a lease takes; left out: one. */
+  /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /** Name of the handler that a worker must have; default: the schedule's id. */
   kind?: string | null;
-  /** Names and values to find it and its executions by, at most 32. */
+  /** Labels for filtering the schedule and its executions, at most 32. */
   labels?: Record<string, string> | null;
   /** What to do with occurrences that are late, after an outage for example. */
   misfire?: MisfirePolicy | null;
-  /** What is told of it and of its executions, and to whom; empty or left out: nothing. */
+  /** Notifications about the schedule and its executions. None if empty or omitted. */
   notify?: Notify | null;
   /** What happens when it will never fire again. */
   on_completed?: OnCompleted | null;
@@ -2713,52 +2818,58 @@ export interface SchedulePatch {
   overlap?: OverlapPolicy | null;
   /** What to do with a one-time instant in the past. */
   past?: PastPolicy | null;
-  /** Final failures in a row after which it pauses itself; `null`: never. */
+  /** The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never. */
   pause_after_failures?: number | null;
-  /** Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls. */
+  /** The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs. */
   payload?: Json;
   /** Workers that get its executions first. */
   prefers?: Preference | null;
   /** Priority of its executions, 0 to 9; 9 goes first. */
   priority?: number | null;
-  /** Name of the queue of its executions, which comes into being when first named. */
+  /** The queue for the schedule's executions. A queue is created on first use. */
   queue?: string | null;
-  /** Labels that a worker must show to get its executions, at most 32. */
+  /** Labels that a worker must have to claim the schedule's executions, at most 32. */
   requires?: Record<string, string> | null;
   /** How often and when a failed attempt of its executions is tried again. */
   retry?: RetryPolicy | null;
-  /** Opaque; the ETag. In a request: only change what still has this revision. */
+  /**
+   * The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+   * matches.
+   */
   revision?: string | null;
   /** When it fires: exactly one kind of rule, and how it is read. Default: `{}`. */
   rule?: Rule;
-  /** Name, unique in the tenant; must equal the one in the path. Minted by `POST` when left out. */
+  /**
+   * The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
+   * omitted.
+   */
   schedule_id?: string | null;
-  /** What the server knows of it; ignored in a request. */
+  /** Current status, set by the server and ignored in requests. */
   status?: ScheduleStatus | null;
   /** Owner; must equal the one in the path. */
   tenant?: string | null;
   /** How long its executions may take. */
   timeouts?: Timeouts | null;
-  /** `basic`: the payload was left out, so this cannot be written; read it with `?view=full`. */
+  /** `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`. */
   view?: View | null;
 }
 
-/** What became of one schedule of a batch. */
+/** The result for one schedule in a batch. */
 export interface ScheduleResult {
-  /** `created`, `updated`, `unchanged`; `null` when refused. */
+  /** `created`, `updated`, `unchanged`; `null` if rejected. */
   outcome: string | null;
-  /** Status and, when refused, why. */
+  /** The item's HTTP status, and the error if it was rejected. */
   result: ItemStatus;
-  /** Its revision after the write; `null` when refused. */
+  /** Its revision after the write; `null` if rejected. */
   revision: string | null;
   /** Name of the schedule. */
   schedule_id: string | null;
 }
 
-/** Where a schedule stands. */
+/** The state of a schedule. */
 export type ScheduleState = "active" | "paused" | "completed";
 
-/** What the server knows of a schedule. */
+/** The current status of a schedule. */
 export interface ScheduleStatus {
   /** When it was completed. */
   completed_at: Instant | null;
@@ -2768,7 +2879,7 @@ export interface ScheduleStatus {
   created_count: number;
   /** Final failures since the last success. */
   failures_in_row: number;
-  /** How the execution that ended last ended. */
+  /** The outcome of the most recently finished execution. */
   last: LastOutcome | null;
   /** The next occurrence; `null`: none is planned. */
   next: NextOccurrence | null;
@@ -2782,32 +2893,32 @@ export interface ScheduleStatus {
   state: ScheduleState;
   /** How its executions ended, and how many nominal times were skipped, since its creation. */
   totals: Totals;
-  /** The next five occurrences, in the answer to a dry run only. */
+  /** The next five occurrences. Present only in the response to a dry run. */
   upcoming?: NextOccurrence[];
   /** Last change of the definition. */
   updated_at: Instant | null;
-  /** What in its rule may surprise. */
+  /** Warnings about behaviour of the rule that may be unexpected. */
   warnings: Warning[];
 }
 
-/** What came of a call to a provider. */
+/** The outcome of a request to a provider. */
 export type SendOutcome = "unknown" | "applied" | "rejected" | "throttled" | "superseded";
 
-/** What came of one call. */
+/** The outcome of one request to a provider. */
 export interface SendResult {
-  /** The provider's answer, or the error. The audit log gets only its hash. */
+  /** The provider's response or error. The audit log stores only its hash. */
   detail?: string | null;
   /** If in doubt, `unknown`. */
   outcome: SendOutcome;
   /** The provider's id of the request. */
   request_id?: string | null;
-  /** With `throttled`: the whole provider rests so long, at most an hour. Left out: only this step waits. */
+  /** With `throttled`: how long to pause all requests to the provider, at most an hour. If omitted, only this step waits. */
   retry_after_ms?: number | null;
 }
 
-/** Answer to a sign-off. */
+/** The response to a worker's sign-off. */
 export interface SignedOff {
-  /** Leases given back; they spend no attempt. */
+  /** Number of leases released. They do not count as attempts. */
   released: number;
   /** Id of the worker. */
   worker_id: string;
@@ -2822,19 +2933,19 @@ export type SkipReason = "paused" | "overlap" | "misfire" | "calendar" | "dst_ga
  */
 export type Span = string;
 
-/** Body of `:pause`, `:resume` and `:abort` of an operation; may be left out. */
+/** Request body of `:pause`, `:resume` and `:abort` of an operation; optional. */
 export interface SteerOperation {
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
-/** Body of `:steer` of a resource. */
+/** Request body of `:steer` of a resource. */
 export interface SteerResource {
   /** What to do. */
   action: ResourceAction | null;
   /** Why, for the audit log. */
   reason?: string | null;
-  /** When a `pause` ends; left out: in 24 h. */
+  /** When a `pause` ends. Default: in 24 h. */
   until?: Instant | null;
 }
 
@@ -2871,86 +2982,111 @@ export interface StepReport {
   job?: ProviderJob | null;
   /** The lease of the step. */
   lease: LeaseRef;
-  /** In the second report: what came of the call before this observation. */
+  /** In the second report: the outcome of the request that preceded this observation. */
   sent?: SendResult | null;
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
 
-/** Where an operation on a resource stands. */
+/** The status of an operation on a resource. */
 export type StepStatus = "queued" | "blocked" | "sending" | "unknown" | "succeeded" | "failed" | "cancelled";
 
-/** Body of `executions:batch`: at most 1,000, each as a submission of its own. */
+/** Request body of `executions:batch`. Each item is accepted or rejected on its own. */
 export interface SubmitBatch {
+  /**
+   * One key or `null` for each item. A key means the same as the `Idempotency-Key` header of a single submission with
+   * that item as its body, so an item can be retried alone or in another batch. Do not also send the header.
+   */
+  idempotency_keys?: (string | null)[] | null;
   /** The submissions, at most 1,000. */
   items: SubmitExecution[];
 }
 
-/** Answer of `executions:batch`; each submission has a result of its own. */
+/** Response body of `executions:batch`. */
 export interface SubmitBatchResult {
-  /** One for each submission, in request order. */
+  /** One result for each submission, in request order. */
   items: SubmitResult[];
+  /**
+   * Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+   * write, and only if there are any.
+   */
+  warnings?: Warning[];
 }
 
-/** Work submitted directly. Only `kind` or `http` is required. */
+/** A request to create an execution. Only `kind` or `http` is required. */
 export interface SubmitExecution {
-  /** Ids of executions of the tenant that must end first. They must exist, or stand earlier in the same batch. */
+  /**
+   * Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same
+   * batch.
+   */
   after?: string[] | null;
   /** Limits how many executions with the same key run together in the tenant. */
   concurrency_key?: string | null;
   /** From 0s to 3650d. */
   delay?: Span | null;
-  /** When it may run; default: now. Not together with `delay`. */
+  /** When the execution is due. Default: now. Cannot be combined with `delay`. */
   due_at?: Instant | null;
-  /** Chosen id, unique in the tenant; left out: minted. */
+  /** The execution's id, unique in the tenant. Generated if omitted. */
   execution_id?: string | null;
-  /** Instead of `kind` and `payload`: an HTTP call, which a node makes. */
+  /** An HTTP request for a node to send, instead of `kind` and `payload`. */
   http?: HttpCall | null;
-  /** Slots of its concurrency key that a lease takes; left out: one. */
+  /** Number of slots of the concurrency key that one lease uses. Default: 1. */
   key_slots?: number | null;
   /** Name of the handler that a worker must have; 1 to 128 characters. */
   kind?: string | null;
-  /** Names and values to find it by, at most 32. */
+  /** Labels for filtering executions, at most 32. */
   labels?: Record<string, string> | null;
-  /** What is told of its end, and to whom. */
+  /** Notifications to send when the execution finishes. */
   notify?: Notify | null;
-  /** What becomes of it if they end differently: `cancel` (if left out) or `dead_letter`. */
+  /** What happens to this execution if `run_if` is not met: `cancel` (default) or `dead_letter`. */
   otherwise?: Otherwise | null;
   /** What to do with a `due_at` in the past. */
   past?: PastPolicy | null;
   /** Given to the worker; at most 256 KiB. */
   payload?: Json;
-  /** Workers that get it first. */
+  /** Workers that get the first chance to claim the execution. */
   prefers?: Preference | null;
   /** 0 to 9; 9 goes first. */
   priority?: number | null;
-  /** Name of its queue, which comes into being when first named. */
+  /** Name of the queue. A queue is created on first use. */
   queue?: string | null;
-  /** Labels that a worker must show to get it, at most 32. */
+  /** Labels that a worker must have to claim the execution, at most 32. */
   requires?: Record<string, string> | null;
   /** How often and when a failed attempt is tried again. */
   retry?: RetryPolicy | null;
-  /** How they must end: all `succeeded` (if left out), one at least `failed`, or all `ended` in any way. */
+  /**
+   * How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in any
+   * state.
+   */
   run_if?: RunIf | null;
-  /** How long it may take. */
+  /** Time limits for the execution. */
   timeouts?: Timeouts | null;
-  /** At most one open with the same key. */
+  /** Allows at most one open execution with the same key. */
   unique?: Unique | null;
-  /** `basic`: the payload was left out of what this was made from, so it is refused; read that with `?view=full`. */
+  /**
+   * A request with `basic` here is rejected, because it was copied from a response without the payload. Read with
+   * `?view=full` instead.
+   */
   view?: View | null;
 }
 
-/** What became of one submission of a batch. */
+/** The result of one submission in a batch. */
 export interface SubmitResult {
-  /** Id of the new execution, or of the existing one; `null` when refused. */
+  /** The execution's `ETag`. Present together with `execution`. */
+  etag?: string | null;
+  /** The response body that the item would have received alone. Present only with `Prefer: return=representation`. */
+  execution?: Execution | null;
+  /** Id of the new or existing execution; `null` if the item was rejected. */
   execution_id: string | null;
-  /** `created`, `existing`, `replaced`; `null` when refused. */
+  /** `created`, `existing` or `replaced`; `null` if the item was rejected. */
   outcome: string | null;
-  /** Status and, when refused, why. */
+  /** Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result. */
+  replayed?: boolean | null;
+  /** The HTTP status that the item would have received alone, and the error if it was rejected. */
   result: ItemStatus;
 }
 
-/** Whether a resource is as its manifest says. */
+/** Whether a resource matches its manifest. */
 export type SyncState =
   | "in_sync"
   | "pending"
@@ -2965,23 +3101,26 @@ export type SyncState =
 
 /** An isolation and quota boundary. */
 export interface Tenant {
-  /** Most live leases; the rest waits. `null`: no bound. */
+  /** Maximum number of concurrent leases; other executions wait. `null`: no limit. */
   max_leased?: number | null;
-  /** Most open executions; for one more, submitting is refused and an occurrence is skipped. `null`: no bound. */
+  /**
+   * Maximum number of open executions. At the limit, submissions are rejected and occurrences are skipped. `null`: no
+   * limit.
+   */
   open_executions_max?: number | null;
-  /** How many leases may be granted in a span of time; the rest waits. `null`: no bound. */
+  /** Rate limit for granting leases; other executions wait. `null`: no limit. */
   rate?: Rate | null;
-  /** How long its final executions are kept where their queue does not say. */
+  /** How long to keep the tenant's finished executions if their queue sets no retention. */
   retention?: QueueRetention | null;
   /** Opaque; the ETag. Checked in a request if present. */
   revision?: string | null;
-  /** Most schedules; one more is refused. `null`: no bound. */
+  /** Maximum number of schedules; creating more is rejected. `null`: no limit. */
   schedules_max?: number | null;
-  /** What the server knows of it; ignored in a request. */
+  /** Current status, set by the server and ignored in requests. */
   status?: TenantStatus | null;
   /** Its name; must equal the one in the path. */
   tenant?: string | null;
-  /** Its share of the leases in a queue, against the weights of others: 1 to 10,000. */
+  /** The tenant's share of a queue's leases, relative to other tenants' weights: 1 to 10,000. */
   weight?: number | null;
 }
 
@@ -2995,9 +3134,9 @@ export interface TenantStats {
   weight: number;
 }
 
-/** What the server knows of a tenant. */
+/** The current status of a tenant. */
 export interface TenantStatus {
-  /** When it came into being. */
+  /** When the tenant was created. */
   created_at: Instant | null;
   /** The operation that is deleting it; `null`: none is. */
   deletion: string | null;
@@ -3005,19 +3144,19 @@ export interface TenantStatus {
   paused: Paused | null;
 }
 
-/** What a tenant uses, beside its quotas. */
+/** A tenant's usage and quotas. */
 export interface TenantUsage {
   /** Live leases of its executions. */
   leased: number;
-  /** Most live leases that it may have; `null`: no bound. */
+  /** Maximum number of live leases that it may have; `null`: no limit. */
   max_leased: number | null;
   /** Its executions that are not final. */
   open_executions: number;
-  /** Most open executions that it may have; `null`: no bound. */
+  /** Maximum number of open executions that it may have; `null`: no limit. */
   open_executions_max: number | null;
   /** Schedules, completed ones too. */
   schedules: number;
-  /** Most schedules that it may have; `null`: no bound. */
+  /** Maximum number of schedules that it may have; `null`: no limit. */
   schedules_max: number | null;
   /** Name of the tenant. */
   tenant: string;
@@ -3025,7 +3164,7 @@ export interface TenantUsage {
 
 /** Asks what a policy would have said of the latest plans. */
 export interface TestPolicy {
-  /** How many plans; left out: 20. */
+  /** How many plans. Default: 20. */
   last?: number | null;
   /** It is taken as active, whatever its status. Default: `{}`. */
   spec?: PolicySpec;
@@ -3033,43 +3172,46 @@ export interface TestPolicy {
 
 /** What a policy would have said of one plan. */
 export interface TestedPlan {
-  /** Whose resources it changes. */
+  /** The collection that the plan changes. */
   collection: string;
-  /** The gravest first; none: it would have passed. */
+  /** Findings, most severe first. Empty if the plan would have passed. */
   findings: PolicyFinding[];
-  /** Which. */
+  /** Id of the plan. */
   plan_id: string;
 }
 
-/** Answer of a test of a policy. */
+/** Response body of a test of a policy. */
 export interface TestedPlans {
   /** Newest first. */
   plans: TestedPlan[];
 }
 
-/** Limits that hold beside all others, for a time or until they are lifted. `{}` lifts them, and ends a ramp. */
+/**
+ * Temporary limits that apply in addition to all others, until they expire or are removed. `{}` removes them and ends
+ * any ramp.
+ */
 export interface Throttle {
-  /** Most live leases (of a key: slots); not for a kind. `null`: no bound. */
+  /** Maximum number of concurrent leases (slots, for a key). Not available for a kind. `null`: no limit. */
   max_leased?: number | null;
-  /** How many leases may be granted in a span of time. `null`: no bound. */
+  /** How many leases may be granted in a span of time. `null`: no limit. */
   rate?: Rate | null;
-  /** What the server knows of it; ignored in a request. */
+  /** Current status, set by the server and ignored in requests. */
   status?: ThrottleStatus | null;
-  /** When both end by themselves; `null`: never. */
+  /** When the throttle expires; `null`: never. */
   until?: Instant | null;
 }
 
-/** What the server knows of a throttle. */
+/** The current status of a throttle. */
 export interface ThrottleStatus {
-  /** Which one; of a key `tenant/key`. */
+  /** Name of the object; `tenant/key` for a concurrency key. */
   name: string;
   /** When the ramp after a pause is over; `null`: there is none. */
   ramp_ends_at: Instant | null;
-  /** What it holds: `cluster`, `tenant`, `queue`, `kind` or `key`. */
+  /** What is throttled: `cluster`, `tenant`, `queue`, `kind` or `key`. */
   scope: string;
 }
 
-/** Bounds on how long an execution may take; the first one reached decides. `null`: no bound. */
+/** Time limits for an execution. The first one reached applies. `null`: no limit. */
 export interface Timeouts {
   /** From 1ms to 400d. */
   attempt?: Span | null;
@@ -3079,7 +3221,7 @@ export interface Timeouts {
   total?: Span | null;
 }
 
-/** A token as it is shown: never its secret. */
+/** An API token, without its secret. */
 export interface Token {
   /** When it was created. */
   created_at: Instant | null;
@@ -3087,17 +3229,17 @@ export interface Token {
   expires_at: Instant | null;
   /** When it was used last, to the hour; `null`: not yet. */
   last_used_at: Instant | null;
-  /** The token that minted it, and ends it. */
+  /** The token that this one was derived from. This token ends when its parent does. */
   parent: string | null;
-  /** It shows payloads, results, progress and errors. */
+  /** Whether the token can read payloads, results, progress and errors. */
   payloads: boolean;
-  /** Queues that it reaches, in the same way; `null`: all. */
+  /** Queues that the token can access, in the same format as `tenants`; `null` means all. */
   queues: string[] | null;
-  /** What it is for. */
+  /** The token's roles. */
   roles: Role[];
-  /** Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all. */
+  /** Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all. */
   tenants: string[] | null;
-  /** Its name; the audit log knows its holder by it. */
+  /** The token's name, which identifies its holder in the audit log. */
   token: string;
 }
 
@@ -3115,43 +3257,43 @@ export interface Totals {
   succeeded: number;
 }
 
-/** Body of `:transfer-leadership`: which node shall lead. */
+/** Request body of `:transfer-leadership`: which node shall lead. */
 export interface TransferLeadership {
   /** Id of the voter that shall lead; `null`: the most advanced one. */
   to?: number | null;
 }
 
-/** Answer of `:transfer-leadership`: who leads now. */
+/** Response body of `:transfer-leadership`: who leads now. */
 export interface Transferred {
-  /** Who leads, as far as the answering node knows. */
+  /** Who leads, as far as the responding node knows. */
   leader: number | null;
   /** Another node leads now. */
   transferred: boolean;
 }
 
-/** Answer of `:trigger`: the execution that it created. */
+/** Response body of `:trigger`: the execution that it created. */
 export interface TriggerResult {
   /** The new execution; `null` in a dry run. */
   execution_id: string | null;
 }
 
-/** Body of `:trigger`; may be left out. */
+/** Request body of `:trigger`; optional. */
 export interface TriggerSchedule {
-  /** Instead of the schedule's overlap policy. */
+  /** Overrides the schedule's overlap policy for this execution. */
   overlap?: Overlap | null;
-  /** Instead of the schedule's payload; left out: the schedule's own. */
+  /** Overrides the schedule's payload for this execution. */
   payload?: Json;
-  /** Why, in words for people; at most 1 KiB. */
+  /** An optional human-readable reason, at most 1 KiB. */
   reason?: string | null;
 }
 
 /** The zone data that the cluster plans with. */
 export interface Tzdata {
-  /** `null`: none was ever activated, so it is the release in the binary. */
+  /** When the release was activated; `null` if the cluster still uses the release built into the binary. */
   activated_at: Instant | null;
-  /** The release in the binary of the node that answers. */
+  /** The release built into the responding node's binary. */
   bundled: string;
-  /** In a dry run: what the change would move. */
+  /** In a dry run: the schedules whose times would change. */
   moves: Moves | null;
   /** Name of the active release. */
   release: string;
@@ -3165,7 +3307,7 @@ export interface Tzdata {
 export interface Unique {
   /** Any text of 1 to 256 bytes. */
   key: string;
-  /** What to do when an open execution holds it. */
+  /** What to do if an open execution already has this key. */
   on_conflict?: OnConflict | null;
 }
 
@@ -3181,28 +3323,28 @@ export interface Upcoming {
   tenant: string;
 }
 
-/** Answer of `/v1/upcoming`: what comes next. */
+/** Response body of `/v1/upcoming`: what comes next. */
 export interface UpcomingOccurrences {
   /** By due time, earliest first; one for each schedule. */
   occurrences: Upcoming[];
 }
 
-/** How much of an object is shown. What is whole carries no mark. */
+/** How much of an object a response includes. Complete objects have no `view` field. */
 export type View = "basic" | "full";
 
 /** Work that waits, with what it waits for. */
 export interface WaitingWork {
-  /** There may be more of them: only the head of the line was looked at. */
+  /** Whether `count` is a lower bound, because only the front of the queue was examined. */
   at_least: boolean;
   /** Concurrency key that it has. */
   concurrency_key: string | null;
-  /** How many executions are meant. */
+  /** Number of executions in this entry. */
   count: number;
   /** Its id, for one execution. */
   execution_id: string | null;
   /** Name of the handler that it needs. */
   kind: string | null;
-  /** Labels that a worker must show to get it. */
+  /** Labels that a worker must have to claim the execution. */
   requires: Record<string, string>;
   /** Since when the first of them has been ready. */
   since: Instant | null;
@@ -3214,17 +3356,17 @@ export interface WaitingWork {
   waiting_for: ExplainedGate | null;
 }
 
-/** Something in a rule that may surprise. */
+/** A warning about behaviour of a rule that may be unexpected. */
 export interface Warning {
-  /** What it is about, in snake_case. */
+  /** The type of the warning, in snake_case. */
   code: string;
-  /** What it means, for people. */
+  /** A human-readable explanation. */
   detail: string;
 }
 
-/** A worker seen since the present leader took office. */
+/** A worker seen since the current leader was elected. */
 export interface Worker {
-  /** It was told to claim no more. */
+  /** Whether the worker was asked to stop claiming. */
   draining: boolean;
   /** When it first called this leader. */
   first_seen_at: Instant | null;
@@ -3236,7 +3378,7 @@ export interface Worker {
   last_seen_at: Instant | null;
   /** Live leases it holds. */
   leased: number;
-  /** Its claims that wait for work now. */
+  /** Number of the worker's claims that are waiting for work. */
   polling: number;
   /** Queues of its last claim; `*`: every queue. */
   queues: string[];
@@ -3244,11 +3386,11 @@ export interface Worker {
   worker_id: string;
 }
 
-/** A worker's error. Its text is cut to 16 KiB and marked. */
+/** An error reported by a worker. Text over 16 KiB is truncated and marked as such. */
 export interface WorkerError {
-  /** Anything more, as JSON. */
+  /** Further details, as JSON. */
   details?: Json;
-  /** What went wrong, for people. */
+  /** A human-readable error message. */
   message?: string | null;
   /** What kind of error, at most 128 bytes; compared with `retry.non_retryable`. */
   type?: string | null;
@@ -3270,7 +3412,7 @@ const part = encodeURIComponent;
 export abstract class Calls {
   abstract call<T>(method: string, path: string, parts?: CallParts): Promise<T>;
 
-  /** Lists what people changed, newest first; records are kept for 90 days. */
+  /** Lists audit records, newest first. Records are kept for 90 days. */
   listAudit(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -3287,7 +3429,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/audit", { query: options });
   }
 
-  /** The hash chain with its records, oldest link first, checked by the answering node. */
+  /** Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it. */
   listAuditChain(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -3299,7 +3441,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/audit/chain", { query: options });
   }
 
-  /** Lists the brakes that are not off. */
+  /** Lists the circuit breakers that are not off. */
   listBrakes(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -3311,7 +3453,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/brakes", { query: options });
   }
 
-  /** The cluster as the answering node sees it. */
+  /** Shows the cluster's status as the responding node sees it. */
   getCluster(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -3321,7 +3463,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/cluster", { query: options });
   }
 
-  /** Lets an empty node join; answers when it votes. */
+  /** Adds an empty node to the cluster, and responds when it has become a voter. */
   addMember(body: AddMember, options: { dry_run?: boolean | null } = {}): Promise<Member> {
     return this.call("POST", "/v1/cluster/members", { body, query: options });
   }
@@ -3331,7 +3473,7 @@ export abstract class Calls {
     return this.call("POST", `/v1/cluster/members/${part(node)}:remove`, { query: options });
   }
 
-  /** Reads its throttle; without one it has no bounds. */
+  /** Reads the throttle. If none is set, it has no limits. */
   getClusterThrottle(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -3341,7 +3483,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/cluster/throttle", { query: options });
   }
 
-  /** Sets limits that may end by themselves; `{}` lifts them. */
+  /** Sets a throttle: extra limits that can expire automatically. `{}` removes them. */
   putClusterThrottle(
     body: Throttle,
     options: {
@@ -3354,12 +3496,12 @@ export abstract class Calls {
     return this.call("PUT", "/v1/cluster/throttle", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
-  /** Vouches for the leader's wall clock as it is now; answers when time follows it. */
+  /** Accepts the leader's current wall clock, and responds when cluster time follows it. */
   acceptClock(options: { dry_run?: boolean | null } = {}): Promise<LeaderClock> {
     return this.call("POST", "/v1/cluster:accept-clock", { query: options });
   }
 
-  /** Nothing fires or is granted until resumed. */
+  /** Pauses the cluster: no schedule fires and no lease is granted until it is resumed. */
   pauseCluster(
     body?: Pause,
     options: {
@@ -3372,7 +3514,7 @@ export abstract class Calls {
     return this.call("POST", "/v1/cluster:pause", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
-  /** Fires and grants again. */
+  /** Resumes firing schedules and granting leases. */
   resumeCluster(
     body?: Pause,
     options: {
@@ -3385,7 +3527,7 @@ export abstract class Calls {
     return this.call("POST", "/v1/cluster:resume", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
-  /** Takes a snapshot on the answering node and purges its log. */
+  /** Takes a snapshot on the responding node and purges its log. */
   takeSnapshot(options: { dry_run?: boolean | null } = {}): Promise<null> {
     return this.call("POST", "/v1/cluster:snapshot", { query: options });
   }
@@ -3396,8 +3538,8 @@ export abstract class Calls {
   }
 
   /**
-   * Moves the clock of `serve --dev --clock manual`, and answers when what became due has been decided (or after 10 s;
-   * with `until_idle` after 50 s).
+   * Advances the clock of `serve --dev --clock manual`. Responds when everything that became due has been processed, or
+   * after 10 s (50 s with `until_idle`).
    */
   advanceClock(body: AdvanceClock, options: { dry_run?: boolean | null } = {}): Promise<ClockNow> {
     return this.call("POST", "/v1/dev/clock:advance", { body, query: options });
@@ -3463,7 +3605,7 @@ export abstract class Calls {
     return this.call("PUT", "/v1/feed", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
-  /** Occurrences by minute; estimated from a sample when there are many schedules. */
+  /** Forecasts occurrences per minute. With many schedules, the result is estimated from a sample. */
   getForecast(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -3489,7 +3631,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/kinds", { query: options });
   }
 
-  /** Reads its brake; without one the mode is `off`. */
+  /** Reads the circuit breaker. If none is set, the mode is `off`. */
   getKindBrake(
     kind: string,
     options: {
@@ -3500,7 +3642,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/kinds/${part(kind)}/brake`, { query: options });
   }
 
-  /** Sets its brake; mode `off` removes it. */
+  /** Sets the circuit breaker; mode `off` removes it. */
   putKindBrake(
     kind: string,
     body: Brake,
@@ -3518,7 +3660,7 @@ export abstract class Calls {
     );
   }
 
-  /** Reads its throttle; without one it has no bounds. */
+  /** Reads the throttle. If none is set, it has no limits. */
   getKindThrottle(
     kind: string,
     options: {
@@ -3529,7 +3671,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/kinds/${part(kind)}/throttle`, { query: options });
   }
 
-  /** Sets limits that may end by themselves; `{}` lifts them. */
+  /** Sets a throttle: extra limits that can expire automatically. `{}` removes them. */
   putKindThrottle(
     kind: string,
     body: Throttle,
@@ -3547,7 +3689,7 @@ export abstract class Calls {
     );
   }
 
-  /** Grants nothing of it, in any queue and of any tenant, until resumed. */
+  /** Pauses a kind: none of its executions is leased, in any queue or tenant, until it is resumed. */
   pauseKind(
     kind: string,
     body?: Pause,
@@ -3583,7 +3725,7 @@ export abstract class Calls {
     );
   }
 
-  /** Asks for work of several queues, in order of preference. */
+  /** Claims work from several queues, in order of preference. */
   claim(body: Claim, options: { dry_run?: boolean | null } = {}): Promise<ClaimResult> {
     return this.call("POST", "/v1/leases:claim", { body, query: options });
   }
@@ -3598,7 +3740,7 @@ export abstract class Calls {
     return this.call("POST", "/v1/leases:fail", { body, query: options });
   }
 
-  /** Gives leases back; no attempt is spent. */
+  /** Releases leases without using an attempt. */
   releaseLeases(body: ReleaseLeases, options: { dry_run?: boolean | null } = {}): Promise<ReportResults> {
     return this.call("POST", "/v1/leases:release", { body, query: options });
   }
@@ -3613,7 +3755,7 @@ export abstract class Calls {
     return this.call("POST", "/v1/leases:report", { body, query: options });
   }
 
-  /** Takes leases away at an operator's request; each counts as a lease loss. */
+  /** Revokes leases at an operator's request; each counts as a lease loss. */
   revokeLeases(
     body: RevokeLeases,
     options: {
@@ -3624,12 +3766,12 @@ export abstract class Calls {
     return this.call("POST", "/v1/leases:revoke", { body, query: options });
   }
 
-  /** Every bound and default of this contract. */
+  /** Lists all limits and defaults of the API. */
   getLimits(): Promise<Limits> {
     return this.call("GET", "/v1/limits");
   }
 
-  /** Lists operations, newest first; ended ones for 30 days. */
+  /** Lists operations, newest first. Finished operations are kept for 30 days. */
   listOperations(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -3642,7 +3784,10 @@ export abstract class Calls {
     return this.call("GET", "/v1/operations", { query: options });
   }
 
-  /** Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes. */
+  /**
+   * Starts a bulk operation that replays, discards, cancels, pauses, resumes, updates or deletes everything that
+   * currently matches.
+   */
   createOperation(
     body: CreateOperation,
     options: {
@@ -3666,7 +3811,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/operations/${part(operation)}`, { query: options });
   }
 
-  /** Ends it; what was done stays done. */
+  /** Aborts an operation. Changes already made are not undone. */
   abortOperation(
     operation: string,
     body?: SteerOperation,
@@ -3684,7 +3829,7 @@ export abstract class Calls {
     );
   }
 
-  /** Stops it until it is resumed. */
+  /** Pauses an operation until it is resumed. */
   pauseOperation(
     operation: string,
     body?: SteerOperation,
@@ -3702,7 +3847,7 @@ export abstract class Calls {
     );
   }
 
-  /** Lets it go on where it stopped, with new canaries if it has any. */
+  /** Resumes an operation where it stopped, with new canaries if it uses them. */
   resumeOperation(
     operation: string,
     body?: SteerOperation,
@@ -3720,7 +3865,7 @@ export abstract class Calls {
     );
   }
 
-  /** What needs somebody, the worst first; load and lateness of the last hour. */
+  /** Shows problems that need attention, most severe first, and the load and lateness of the last hour. */
   getOverview(): Promise<Overview> {
     return this.call("GET", "/v1/overview");
   }
@@ -3738,7 +3883,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/plans", { query: options });
   }
 
-  /** Computes the changes from a collection to its manifests, and what policies say of them. */
+  /** Plans the changes that make a collection match its manifests, and checks them against policies. */
   createPlan(body: CreatePlan, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<Plan> {
     return this.call("POST", "/v1/plans", { body, query: options });
   }
@@ -3767,7 +3912,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/plans/${part(plan)}/changes`, { query: options });
   }
 
-  /** Applies changes for up to five seconds; call it again while the status is `applying`. */
+  /** Applies changes for up to five seconds. Repeat the request while the status is `applying`. */
   applyPlan(
     plan: string,
     body: PlanDecision,
@@ -3791,7 +3936,7 @@ export abstract class Calls {
     return this.call("POST", `/v1/plans/${part(plan)}:approve`, { body, query: options });
   }
 
-  /** Ends a plan; what is applied of it stays. */
+  /** Rejects a plan. Changes already applied are not undone. */
   rejectPlan(
     plan: string,
     body: PlanDecision,
@@ -3803,7 +3948,7 @@ export abstract class Calls {
     return this.call("POST", `/v1/plans/${part(plan)}:reject`, { body, query: options });
   }
 
-  /** Makes a plan that goes back to earlier versions, and pins those that it replaces. */
+  /** Creates a plan that restores earlier versions and pins the versions that it replaces. */
   createRollback(
     body: CreateRollback,
     options: {
@@ -3826,7 +3971,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/policies", { query: options });
   }
 
-  /** Says what a policy would have said of the latest plans; stores nothing. */
+  /** Tests a policy against the latest plans, without storing anything. */
   testPolicy(
     body: TestPolicy,
     options: {
@@ -3874,7 +4019,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/queues", { query: options });
   }
 
-  /** Deletes a queue that holds no open execution and that no schedule names. */
+  /** Deletes a queue that has no open executions and that no schedule uses. */
   deleteQueue(
     queue: string,
     options: {
@@ -3925,7 +4070,7 @@ export abstract class Calls {
     );
   }
 
-  /** Reads its brake; without one the mode is `off`. */
+  /** Reads the circuit breaker. If none is set, the mode is `off`. */
   getQueueBrake(
     queue: string,
     options: {
@@ -3936,7 +4081,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/queues/${part(queue)}/brake`, { query: options });
   }
 
-  /** Sets its brake; mode `off` removes it. */
+  /** Sets the circuit breaker; mode `off` removes it. */
   putQueueBrake(
     queue: string,
     body: Brake,
@@ -3954,17 +4099,35 @@ export abstract class Calls {
     );
   }
 
-  /** Asks for work of one queue, waiting for it if need be. */
+  /** Limits the number of dead letters in a queue; `{}` removes the limit. The queue's stats show it. */
+  putDeadLetterLimit(
+    queue: string,
+    body: DeadLetterLimit,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<DeadLetterLimit> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/queues/${part(queue)}/dead-letter-limit`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Claims work from one queue, waiting for it if necessary. */
   claimFromQueue(queue: string, body: Claim, options: { dry_run?: boolean | null } = {}): Promise<ClaimResult> {
     return this.call("POST", `/v1/queues/${part(queue)}/leases:claim`, { body, query: options });
   }
 
-  /** For the worker of a provider: reports all its jobs. */
+  /** Used by a provider's worker to report all of the provider's jobs. */
   reportScan(queue: string, body: ScanReport, options: { dry_run?: boolean | null } = {}): Promise<ScanAnswer> {
     return this.call("POST", `/v1/queues/${part(queue)}/scans:report`, { body, query: options });
   }
 
-  /** Depth by state and tenant, and the oldest due time. */
+  /** Shows a queue's depth by state and tenant, and its oldest due time. */
   queueStats(
     queue: string,
     options: {
@@ -3975,12 +4138,12 @@ export abstract class Calls {
     return this.call("GET", `/v1/queues/${part(queue)}/stats`, { query: options });
   }
 
-  /** For the worker of a provider: reports an observation, and asks whether to send. */
+  /** Used by a provider's worker to report an observation and ask whether to send a change. */
   reportStep(queue: string, body: StepReport, options: { dry_run?: boolean | null } = {}): Promise<StepAnswer> {
     return this.call("POST", `/v1/queues/${part(queue)}/steps:report`, { body, query: options });
   }
 
-  /** Reads its throttle; without one it has no bounds. */
+  /** Reads the throttle. If none is set, it has no limits. */
   getQueueThrottle(
     queue: string,
     options: {
@@ -3991,7 +4154,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/queues/${part(queue)}/throttle`, { query: options });
   }
 
-  /** Sets limits that may end by themselves; `{}` lifts them. */
+  /** Sets a throttle: extra limits that can expire automatically. `{}` removes them. */
   putQueueThrottle(
     queue: string,
     body: Throttle,
@@ -4009,12 +4172,12 @@ export abstract class Calls {
     );
   }
 
-  /** What the ready work of a queue waits for, by what it needs. */
+  /** Explains what a queue's ready executions are waiting for, grouped by their requirements. */
   explainQueue(queue: string): Promise<Explanation> {
     return this.call("GET", `/v1/queues/${part(queue)}:explain`);
   }
 
-  /** Grants nothing from it until resumed. */
+  /** Pauses a queue: none of its executions is leased until it is resumed. */
   pauseQueue(
     queue: string,
     body?: Pause,
@@ -4032,7 +4195,7 @@ export abstract class Calls {
     );
   }
 
-  /** Grants from it again. */
+  /** Resumes a paused queue. */
   resumeQueue(
     queue: string,
     body?: Pause,
@@ -4050,7 +4213,7 @@ export abstract class Calls {
     );
   }
 
-  /** Lists what manifests manage, by kind and name. */
+  /** Lists the resources that manifests manage, by kind and name. */
   listResources(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -4074,7 +4237,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/resources/${part(resource)}`, { query: options });
   }
 
-  /** Says whether a resource is as its manifest says. */
+  /** Shows whether a resource matches its manifest. */
   getResourceHealth(
     resource: string,
     options: {
@@ -4098,7 +4261,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/resources/${part(resource)}/history`, { query: options });
   }
 
-  /** Makes a plan by which the job as it is at its provider becomes the desired state. */
+  /** Creates a plan that makes the job's current state at its provider the desired state. */
   acceptDrift(resource: string, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<Plan> {
     return this.call("POST", `/v1/resources/${part(resource)}:accept`, { query: options });
   }
@@ -4121,12 +4284,12 @@ export abstract class Calls {
     );
   }
 
-  /** Delays of a retry policy. */
+  /** Previews the delays of a retry policy. */
   previewRetries(body: RetryPreview): Promise<RetryPreviewResult> {
     return this.call("POST", "/v1/retries:preview", { body });
   }
 
-  /** Times of a rule that is not stored. */
+  /** Previews a rule without storing it. */
   previewSchedule(body: Preview): Promise<PreviewResult> {
     return this.call("POST", "/v1/schedules:preview", { body });
   }
@@ -4143,7 +4306,10 @@ export abstract class Calls {
     return this.call("GET", "/v1/tenants", { query: options });
   }
 
-  /** Pauses and closes a tenant now, and removes all that it has after a hold. Abort the operation to keep it. */
+  /**
+   * Pauses and closes a tenant now, and deletes all its data after a hold period. Abort the operation to keep the
+   * tenant.
+   */
   deleteTenant(
     tenant: string,
     options: {
@@ -4207,7 +4373,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/calendars`, { query: options });
   }
 
-  /** Deletes a calendar that no schedule names. */
+  /** Deletes a calendar that no schedule uses. */
   deleteCalendar(
     tenant: string,
     calendar: string,
@@ -4262,7 +4428,7 @@ export abstract class Calls {
     );
   }
 
-  /** Its last ten definitions, newest first. */
+  /** Lists a calendar's last ten definitions, newest first. */
   listCalendarGenerations(
     tenant: string,
     calendar: string,
@@ -4301,7 +4467,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/dead-letters`, { query: options });
   }
 
-  /** Counts dead letters by what went wrong: how many failed alike, and since when. */
+  /** Groups dead letters by error, with each group's count and earliest failure. */
   groupDeadLetters(
     tenant: string,
     options: {
@@ -4330,7 +4496,7 @@ export abstract class Calls {
     );
   }
 
-  /** Runs dead letters again: up to 1,000 by id, or all that match. */
+  /** Replays dead letters: up to 1,000 by id, or all that match a filter. */
   replayDeadLetters(
     tenant: string,
     body: DeadLetterChoice,
@@ -4381,6 +4547,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      keep_latest?: boolean | null;
       idempotency_key?: string;
       prefer?: string;
     } = {},
@@ -4425,7 +4592,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/executions/${part(execution)}`, { query: options });
   }
 
-  /** Asks for the end of an execution. */
+  /** Cancels an execution, or asks its worker to stop. */
   cancelExecution(
     tenant: string,
     execution: string,
@@ -4445,7 +4612,7 @@ export abstract class Calls {
     );
   }
 
-  /** What an execution waits for: every gate on its way, who shut it, since when, and when it opens. */
+  /** Explains what an execution is waiting for: each gate, who closed it and when, and when it opens. */
   explainExecution(tenant: string, execution: string): Promise<Explanation> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/executions/${part(execution)}:explain`);
   }
@@ -4489,7 +4656,7 @@ export abstract class Calls {
     );
   }
 
-  /** Ends a backoff or delay early; one that may run already, or does, stays as it is. */
+  /** Ends a backoff or delay early. An execution that is already ready or running is unchanged. */
   retryExecutionNow(
     tenant: string,
     execution: string,
@@ -4509,21 +4676,23 @@ export abstract class Calls {
     );
   }
 
-  /** Submits up to 1,000 executions, each on its own. */
+  /** Submits up to 1,000 executions. Each is accepted or rejected on its own. */
   submitExecutions(
     tenant: string,
     body: SubmitBatch,
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      keep_latest?: boolean | null;
       idempotency_key?: string;
+      prefer?: string;
     } = {},
   ): Promise<SubmitBatchResult> {
-    const { idempotency_key, ...query } = options;
+    const { idempotency_key, prefer, ...query } = options;
     return this.call(
       "POST",
       `/v1/tenants/${part(tenant)}/executions:batch`,
-      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+      { body, query, headers: { "Idempotency-Key": idempotency_key, "Prefer": prefer } },
     );
   }
 
@@ -4571,7 +4740,7 @@ export abstract class Calls {
     );
   }
 
-  /** Reads its brake; without one the mode is `off`. */
+  /** Reads the circuit breaker. If none is set, the mode is `off`. */
   getKeyBrake(
     tenant: string,
     key: string,
@@ -4583,7 +4752,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/keys/${part(key)}/brake`, { query: options });
   }
 
-  /** Sets its brake; mode `off` removes it. */
+  /** Sets the circuit breaker; mode `off` removes it. */
   putKeyBrake(
     tenant: string,
     key: string,
@@ -4602,7 +4771,7 @@ export abstract class Calls {
     );
   }
 
-  /** Reads its throttle; without one it has no bounds. */
+  /** Reads the throttle. If none is set, it has no limits. */
   getKeyThrottle(
     tenant: string,
     key: string,
@@ -4614,7 +4783,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/keys/${part(key)}/throttle`, { query: options });
   }
 
-  /** Sets limits that may end by themselves; `{}` lifts them. */
+  /** Sets a throttle: extra limits that can expire automatically. `{}` removes them. */
   putKeyThrottle(
     tenant: string,
     key: string,
@@ -4633,7 +4802,7 @@ export abstract class Calls {
     );
   }
 
-  /** Grants nothing of it, in any queue, until resumed. */
+  /** Pauses a concurrency key: none of its executions is leased, in any queue, until it is resumed. */
   pauseKey(
     tenant: string,
     key: string,
@@ -4683,6 +4852,7 @@ export abstract class Calls {
       state?: string | null;
       calendar?: string | null;
       prefix?: string | null;
+      contains?: string | null;
       queue?: string | null;
       kind?: string | null;
       label?: string | null;
@@ -4692,7 +4862,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules`, { query: options });
   }
 
-  /** Creates a schedule; its name is minted when left out. */
+  /** Creates a schedule. Its name is generated if omitted. */
   createSchedule(
     tenant: string,
     body: Schedule,
@@ -4710,13 +4880,14 @@ export abstract class Calls {
     );
   }
 
-  /** Deletes a schedule; its open executions stay. */
+  /** Deletes a schedule; its open executions stay unless `cancel_open` is given. */
   deleteSchedule(
     tenant: string,
     schedule: string,
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      cancel_open?: "request" | "now" | null;
       force?: boolean | null;
       idempotency_key?: string;
       if_match?: string;
@@ -4742,7 +4913,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}`, { query: options });
   }
 
-  /** Changes a schedule by a JSON merge patch (RFC 7396) of what GET answers. */
+  /** Updates a schedule with a JSON merge patch (RFC 7396) of its GET representation. */
   patchSchedule(
     tenant: string,
     schedule: string,
@@ -4788,7 +4959,7 @@ export abstract class Calls {
     );
   }
 
-  /** How its executions ended on each of the last 35 days. */
+  /** Counts a schedule's execution outcomes for each of the last 35 days. */
   scheduleDays(
     tenant: string,
     schedule: string,
@@ -4800,7 +4971,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}/days`, { query: options });
   }
 
-  /** The definitions of a schedule, newest first: the present one and the 99 before it. */
+  /** Lists a schedule's current definition and the 99 before it, newest first. */
   listGenerations(
     tenant: string,
     schedule: string,
@@ -4828,7 +4999,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}/next`, { query: options });
   }
 
-  /** The ledger: what became of each nominal time, newest first. */
+  /** Lists a schedule's history: the outcome of each occurrence, newest first. */
   listOccurrences(
     tenant: string,
     schedule: string,
@@ -4842,7 +5013,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}/occurrences`, { query: options });
   }
 
-  /** Runs the nominal times of a past range, as an operation. */
+  /** Starts a backfill operation that runs the occurrences of a past time range. */
   backfillSchedule(
     tenant: string,
     schedule: string,
@@ -4850,6 +5021,7 @@ export abstract class Calls {
     options: {
       dry_run?: boolean | null;
       reason?: string | null;
+      skip_succeeded?: boolean | null;
       idempotency_key?: string;
     } = {},
   ): Promise<Operation> {
@@ -4861,12 +5033,15 @@ export abstract class Calls {
     );
   }
 
-  /** Why a schedule fires or does not, what its next occurrence will meet, and what its open executions wait for. */
+  /**
+   * Explains whether a schedule fires, what will block its next occurrence, and what its open executions are waiting
+   * for.
+   */
   explainSchedule(tenant: string, schedule: string): Promise<Explanation> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/schedules/${part(schedule)}:explain`);
   }
 
-  /** Stops firing until resumed. */
+  /** Pauses a schedule until it is resumed. */
   pauseSchedule(
     tenant: string,
     schedule: string,
@@ -4886,7 +5061,7 @@ export abstract class Calls {
     );
   }
 
-  /** Fires again; a pause is caught up only when asked for. */
+  /** Resumes a schedule. Occurrences missed during the pause run only if requested. */
   resumeSchedule(
     tenant: string,
     schedule: string,
@@ -4906,7 +5081,7 @@ export abstract class Calls {
     );
   }
 
-  /** Creates an execution now, beside the rule. */
+  /** Runs a schedule now, in addition to its regular occurrences. */
   triggerSchedule(
     tenant: string,
     schedule: string,
@@ -4925,7 +5100,7 @@ export abstract class Calls {
     );
   }
 
-  /** Creates or replaces up to 1,000 schedules, each on its own. */
+  /** Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own. */
   putSchedules(
     tenant: string,
     body: ScheduleBatch,
@@ -4943,7 +5118,7 @@ export abstract class Calls {
     );
   }
 
-  /** Reads its throttle; without one it has no bounds. */
+  /** Reads the throttle. If none is set, it has no limits. */
   getTenantThrottle(
     tenant: string,
     options: {
@@ -4954,7 +5129,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/throttle`, { query: options });
   }
 
-  /** Sets limits that may end by themselves; `{}` lifts them. */
+  /** Sets a throttle: extra limits that can expire automatically. `{}` removes them. */
   putTenantThrottle(
     tenant: string,
     body: Throttle,
@@ -4972,7 +5147,7 @@ export abstract class Calls {
     );
   }
 
-  /** What a tenant uses, beside its quotas. */
+  /** Shows a tenant's usage and quotas. */
   tenantUsage(
     tenant: string,
     options: {
@@ -4983,7 +5158,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/usage`, { query: options });
   }
 
-  /** Nothing of it fires or is granted until resumed. */
+  /** Pauses a tenant: its schedules do not fire and its executions are not leased until it is resumed. */
   pauseTenant(
     tenant: string,
     body?: Pause,
@@ -5001,7 +5176,7 @@ export abstract class Calls {
     );
   }
 
-  /** Fires and grants again. */
+  /** Resumes firing schedules and granting leases. */
   resumeTenant(
     tenant: string,
     body?: Pause,
@@ -5054,12 +5229,15 @@ export abstract class Calls {
     return this.call("POST", "/v1/tokens", { body, query: options });
   }
 
-  /** Ends a token and those that it minted, at once. Everybody may end their own, and what they minted. */
+  /**
+   * Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those derived
+   * from it.
+   */
   revokeToken(token: string, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<null> {
     return this.call("DELETE", `/v1/tokens/${part(token)}`, { query: options });
   }
 
-  /** Gives a token another secret; the former one holds for a while. */
+  /** Replaces a token's secret. The old secret, and the tokens minted with it, expire after `keep_old`. */
   rotateToken(
     token: string,
     body?: RotateToken,
@@ -5071,7 +5249,7 @@ export abstract class Calls {
     return this.call("POST", `/v1/tokens/${part(token)}:rotate`, { body, query: options });
   }
 
-  /** Makes a token of the caller's own, which may no more than they may and ends with theirs. */
+  /** Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent does. */
   mintToken(body?: CreateToken, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<NewToken> {
     return this.call("POST", "/v1/tokens:mint", { body, query: options });
   }
@@ -5086,7 +5264,7 @@ export abstract class Calls {
     return this.call("GET", "/v1/tokens:self", { query: options });
   }
 
-  /** Says which zone data is active. */
+  /** Shows which time zone data is active. */
   getTzdata(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -5110,7 +5288,7 @@ export abstract class Calls {
     return this.call("PUT", "/v1/tzdata", { body, query, headers: { "Idempotency-Key": idempotency_key } });
   }
 
-  /** What comes next, over all schedules, by time. */
+  /** Lists upcoming occurrences, by time. */
   listUpcoming(
     options: {
       consistency?: "linearizable" | "stale" | null;
@@ -5121,17 +5299,17 @@ export abstract class Calls {
     return this.call("GET", "/v1/upcoming", { query: options });
   }
 
-  /** Lists the workers seen since the leader took office, by id. */
+  /** Lists the workers seen since the current leader was elected, by id. */
   listWorkers(options: { page_size?: number | null; cursor?: string | null } = {}): Promise<Page<Worker>> {
     return this.call("GET", "/v1/workers", { query: options });
   }
 
-  /** Ends a worker's polls and gives its leases back; no attempt is spent. */
+  /** Signs a worker off: ends its polls and releases its leases without using an attempt. */
   signOffWorker(worker: string, options: { dry_run?: boolean | null } = {}): Promise<SignedOff> {
     return this.call("DELETE", `/v1/workers/${part(worker)}`, { query: options });
   }
 
-  /** Tells a worker to claim no more. */
+  /** Drains a worker: asks it to stop claiming work. */
   drainWorker(worker: string, options: { dry_run?: boolean | null } = {}): Promise<Worker> {
     return this.call("POST", `/v1/workers/${part(worker)}:drain`, { query: options });
   }

@@ -10,10 +10,7 @@ use punctual_model::execution::ExecutionState;
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
         let (code, detail) = match refusal {
-            Refusal::NotInOffice => (
-                Code::NoLeader,
-                "the leader changed and nothing was written; retry the request",
-            ),
+            Refusal::NotInOffice => return leader_changed(),
             Refusal::Control(refusal) => return refusal.into(),
             Refusal::Superseded => return contended(),
             Refusal::RevisionMismatch { current } => return changed(current),
@@ -81,6 +78,11 @@ impl From<Refusal> for Error {
         };
         Self::new(code, detail)
     }
+}
+
+fn leader_changed() -> Error {
+    let detail = "the leader changed and nothing was written; retry the request";
+    Error::new(Code::NoLeader, detail)
 }
 
 fn exists(revision: Revision) -> Error {

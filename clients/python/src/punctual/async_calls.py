@@ -30,6 +30,7 @@ from .calls import (
     CreateToken,
     DeadLetterChoice,
     DeadLetterGroups,
+    DeadLetterLimit,
     DeadLetterResults,
     Execution,
     ExecutionPage,
@@ -148,7 +149,7 @@ class AsyncCalls:
         since: str | None = None,
         until: str | None = None,
     ) -> AuditRecordPage:
-        """Lists what people changed, newest first; records are kept for 90 days."""
+        """Lists audit records, newest first. Records are kept for 90 days."""
         return await self.call(
             "GET",
             "/v1/audit",
@@ -173,7 +174,7 @@ class AsyncCalls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> AuditLinkPage:
-        """The hash chain with its records, oldest link first, checked by the answering node."""
+        """Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it."""
         return await self.call(
             "GET",
             "/v1/audit/chain",
@@ -188,7 +189,7 @@ class AsyncCalls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> BrakePage:
-        """Lists the brakes that are not off."""
+        """Lists the circuit breakers that are not off."""
         return await self.call(
             "GET",
             "/v1/brakes",
@@ -201,11 +202,11 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Cluster:
-        """The cluster as the answering node sees it."""
+        """Shows the cluster's status as the responding node sees it."""
         return await self.call("GET", "/v1/cluster", query={"consistency": consistency, "min_index": min_index})
 
     async def add_member(self, body: AddMember, *, dry_run: bool | None = None) -> Member:
-        """Lets an empty node join; answers when it votes."""
+        """Adds an empty node to the cluster, and responds when it has become a voter."""
         return await self.call("POST", "/v1/cluster/members", body, query={"dry_run": dry_run})
 
     async def remove_member(self, node: str, *, dry_run: bool | None = None) -> None:
@@ -218,7 +219,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return await self.call(
             "GET",
             "/v1/cluster/throttle",
@@ -233,7 +234,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return await self.call(
             "PUT",
             "/v1/cluster/throttle",
@@ -243,7 +244,7 @@ class AsyncCalls:
         )
 
     async def accept_clock(self, *, dry_run: bool | None = None) -> LeaderClock:
-        """Vouches for the leader's wall clock as it is now; answers when time follows it."""
+        """Accepts the leader's current wall clock, and responds when cluster time follows it."""
         return await self.call("POST", "/v1/cluster:accept-clock", query={"dry_run": dry_run})
 
     async def pause_cluster(
@@ -254,7 +255,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Cluster:
-        """Nothing fires or is granted until resumed."""
+        """Pauses the cluster: no schedule fires and no lease is granted until it is resumed."""
         return await self.call(
             "POST",
             "/v1/cluster:pause",
@@ -271,7 +272,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Cluster:
-        """Fires and grants again."""
+        """Resumes firing schedules and granting leases."""
         return await self.call(
             "POST",
             "/v1/cluster:resume",
@@ -281,7 +282,7 @@ class AsyncCalls:
         )
 
     async def take_snapshot(self, *, dry_run: bool | None = None) -> None:
-        """Takes a snapshot on the answering node and purges its log."""
+        """Takes a snapshot on the responding node and purges its log."""
         return await self.call("POST", "/v1/cluster:snapshot", query={"dry_run": dry_run})
 
     async def transfer_leadership(
@@ -294,8 +295,8 @@ class AsyncCalls:
         return await self.call("POST", "/v1/cluster:transfer-leadership", body, query={"dry_run": dry_run})
 
     async def advance_clock(self, body: AdvanceClock, *, dry_run: bool | None = None) -> ClockNow:
-        """Moves the clock of `serve --dev --clock manual`, and answers when what became due has been decided (or after
-        10 s; with `until_idle` after 50 s).
+        """Advances the clock of `serve --dev --clock manual`. Responds when everything that became due has been
+        processed, or after 10 s (50 s with `until_idle`).
         """
         return await self.call("POST", "/v1/dev/clock:advance", body, query={"dry_run": dry_run})
 
@@ -400,7 +401,7 @@ class AsyncCalls:
         tenant: str | None = None,
         queue: str | None = None,
     ) -> Forecast:
-        """Occurrences by minute; estimated from a sample when there are many schedules."""
+        """Forecasts occurrences per minute. With many schedules, the result is estimated from a sample."""
         return await self.call(
             "GET",
             "/v1/forecast",
@@ -436,7 +437,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Brake:
-        """Reads its brake; without one the mode is `off`."""
+        """Reads the circuit breaker. If none is set, the mode is `off`."""
         return await self.call(
             "GET",
             f"/v1/kinds/{_part(kind)}/brake",
@@ -452,7 +453,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
-        """Sets its brake; mode `off` removes it."""
+        """Sets the circuit breaker; mode `off` removes it."""
         return await self.call(
             "PUT",
             f"/v1/kinds/{_part(kind)}/brake",
@@ -468,7 +469,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return await self.call(
             "GET",
             f"/v1/kinds/{_part(kind)}/throttle",
@@ -484,7 +485,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return await self.call(
             "PUT",
             f"/v1/kinds/{_part(kind)}/throttle",
@@ -502,7 +503,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> KindPause:
-        """Grants nothing of it, in any queue and of any tenant, until resumed."""
+        """Pauses a kind: none of its executions is leased, in any queue or tenant, until it is resumed."""
         return await self.call(
             "POST",
             f"/v1/kinds/{_part(kind)}:pause",
@@ -530,7 +531,7 @@ class AsyncCalls:
         )
 
     async def claim(self, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
-        """Asks for work of several queues, in order of preference."""
+        """Claims work from several queues, in order of preference."""
         return await self.call("POST", "/v1/leases:claim", body, query={"dry_run": dry_run})
 
     async def complete_leases(self, body: CompleteLeases, *, dry_run: bool | None = None) -> ReportResults:
@@ -542,7 +543,7 @@ class AsyncCalls:
         return await self.call("POST", "/v1/leases:fail", body, query={"dry_run": dry_run})
 
     async def release_leases(self, body: ReleaseLeases, *, dry_run: bool | None = None) -> ReportResults:
-        """Gives leases back; no attempt is spent."""
+        """Releases leases without using an attempt."""
         return await self.call("POST", "/v1/leases:release", body, query={"dry_run": dry_run})
 
     async def renew_leases(self, body: RenewLeases, *, dry_run: bool | None = None) -> ReportResults:
@@ -560,11 +561,11 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> RevokeResult:
-        """Takes leases away at an operator's request; each counts as a lease loss."""
+        """Revokes leases at an operator's request; each counts as a lease loss."""
         return await self.call("POST", "/v1/leases:revoke", body, query={"dry_run": dry_run, "reason": reason})
 
     async def get_limits(self) -> Limits:
-        """Every bound and default of this contract."""
+        """Lists all limits and defaults of the API."""
         return await self.call("GET", "/v1/limits")
 
     async def list_operations(
@@ -576,7 +577,7 @@ class AsyncCalls:
         cursor: str | None = None,
         tenant: str | None = None,
     ) -> OperationPage:
-        """Lists operations, newest first; ended ones for 30 days."""
+        """Lists operations, newest first. Finished operations are kept for 30 days."""
         return await self.call(
             "GET",
             "/v1/operations",
@@ -597,7 +598,9 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes."""
+        """Starts a bulk operation that replays, discards, cancels, pauses, resumes, updates or deletes everything that
+        currently matches.
+        """
         return await self.call(
             "POST",
             "/v1/operations",
@@ -629,7 +632,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Ends it; what was done stays done."""
+        """Aborts an operation. Changes already made are not undone."""
         return await self.call(
             "POST",
             f"/v1/operations/{_part(operation)}:abort",
@@ -647,7 +650,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Stops it until it is resumed."""
+        """Pauses an operation until it is resumed."""
         return await self.call(
             "POST",
             f"/v1/operations/{_part(operation)}:pause",
@@ -665,7 +668,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Lets it go on where it stopped, with new canaries if it has any."""
+        """Resumes an operation where it stopped, with new canaries if it uses them."""
         return await self.call(
             "POST",
             f"/v1/operations/{_part(operation)}:resume",
@@ -675,7 +678,7 @@ class AsyncCalls:
         )
 
     async def get_overview(self) -> Overview:
-        """What needs somebody, the worst first; load and lateness of the last hour."""
+        """Shows problems that need attention, most severe first, and the load and lateness of the last hour."""
         return await self.call("GET", "/v1/overview")
 
     async def list_plans(
@@ -701,7 +704,7 @@ class AsyncCalls:
         )
 
     async def create_plan(self, body: CreatePlan, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
-        """Computes the changes from a collection to its manifests, and what policies say of them."""
+        """Plans the changes that make a collection match its manifests, and checks them against policies."""
         return await self.call("POST", "/v1/plans", body, query={"dry_run": dry_run, "reason": reason})
 
     async def get_plan(
@@ -742,7 +745,7 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> Plan:
-        """Applies changes for up to five seconds; call it again while the status is `applying`."""
+        """Applies changes for up to five seconds. Repeat the request while the status is `applying`."""
         return await self.call(
             "POST",
             f"/v1/plans/{_part(plan)}:apply",
@@ -774,7 +777,7 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> Plan:
-        """Ends a plan; what is applied of it stays."""
+        """Rejects a plan. Changes already applied are not undone."""
         return await self.call(
             "POST",
             f"/v1/plans/{_part(plan)}:reject",
@@ -789,7 +792,7 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> Plan:
-        """Makes a plan that goes back to earlier versions, and pins those that it replaces."""
+        """Creates a plan that restores earlier versions and pins the versions that it replaces."""
         return await self.call("POST", "/v1/plans:rollback", body, query={"dry_run": dry_run, "reason": reason})
 
     async def list_policies(
@@ -814,7 +817,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> TestedPlans:
-        """Says what a policy would have said of the latest plans; stores nothing."""
+        """Tests a policy against the latest plans, without storing anything."""
         return await self.call(
             "POST",
             "/v1/policies:test",
@@ -878,7 +881,7 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
-        """Deletes a queue that holds no open execution and that no schedule names."""
+        """Deletes a queue that has no open executions and that no schedule uses."""
         return await self.call(
             "DELETE",
             f"/v1/queues/{_part(queue)}",
@@ -928,7 +931,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Brake:
-        """Reads its brake; without one the mode is `off`."""
+        """Reads the circuit breaker. If none is set, the mode is `off`."""
         return await self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/brake",
@@ -944,7 +947,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
-        """Sets its brake; mode `off` removes it."""
+        """Sets the circuit breaker; mode `off` removes it."""
         return await self.call(
             "PUT",
             f"/v1/queues/{_part(queue)}/brake",
@@ -953,12 +956,30 @@ class AsyncCalls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    async def put_dead_letter_limit(
+        self,
+        queue: str,
+        body: DeadLetterLimit,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> DeadLetterLimit:
+        """Limits the number of dead letters in a queue; `{}` removes the limit. The queue's stats show it."""
+        return await self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/dead-letter-limit",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     async def claim_from_queue(self, queue: str, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
-        """Asks for work of one queue, waiting for it if need be."""
+        """Claims work from one queue, waiting for it if necessary."""
         return await self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body, query={"dry_run": dry_run})
 
     async def report_scan(self, queue: str, body: ScanReport, *, dry_run: bool | None = None) -> ScanAnswer:
-        """For the worker of a provider: reports all its jobs."""
+        """Used by a provider's worker to report all of the provider's jobs."""
         return await self.call("POST", f"/v1/queues/{_part(queue)}/scans:report", body, query={"dry_run": dry_run})
 
     async def queue_stats(
@@ -968,7 +989,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> QueueStats:
-        """Depth by state and tenant, and the oldest due time."""
+        """Shows a queue's depth by state and tenant, and its oldest due time."""
         return await self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/stats",
@@ -976,7 +997,7 @@ class AsyncCalls:
         )
 
     async def report_step(self, queue: str, body: StepReport, *, dry_run: bool | None = None) -> StepAnswer:
-        """For the worker of a provider: reports an observation, and asks whether to send."""
+        """Used by a provider's worker to report an observation and ask whether to send a change."""
         return await self.call("POST", f"/v1/queues/{_part(queue)}/steps:report", body, query={"dry_run": dry_run})
 
     async def get_queue_throttle(
@@ -986,7 +1007,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return await self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/throttle",
@@ -1002,7 +1023,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return await self.call(
             "PUT",
             f"/v1/queues/{_part(queue)}/throttle",
@@ -1012,7 +1033,7 @@ class AsyncCalls:
         )
 
     async def explain_queue(self, queue: str) -> Explanation:
-        """What the ready work of a queue waits for, by what it needs."""
+        """Explains what a queue's ready executions are waiting for, grouped by their requirements."""
         return await self.call("GET", f"/v1/queues/{_part(queue)}:explain")
 
     async def pause_queue(
@@ -1024,7 +1045,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Queue:
-        """Grants nothing from it until resumed."""
+        """Pauses a queue: none of its executions is leased until it is resumed."""
         return await self.call(
             "POST",
             f"/v1/queues/{_part(queue)}:pause",
@@ -1042,7 +1063,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Queue:
-        """Grants from it again."""
+        """Resumes a paused queue."""
         return await self.call(
             "POST",
             f"/v1/queues/{_part(queue)}:resume",
@@ -1060,7 +1081,7 @@ class AsyncCalls:
         cursor: str | None = None,
         collection: str | None = None,
     ) -> ResourceSpecPage:
-        """Lists what manifests manage, by kind and name."""
+        """Lists the resources that manifests manage, by kind and name."""
         return await self.call(
             "GET",
             "/v1/resources",
@@ -1094,7 +1115,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> ResourceHealth:
-        """Says whether a resource is as its manifest says."""
+        """Shows whether a resource matches its manifest."""
         return await self.call(
             "GET",
             f"/v1/resources/{_part(resource)}/health",
@@ -1118,7 +1139,7 @@ class AsyncCalls:
         )
 
     async def accept_drift(self, resource: str, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
-        """Makes a plan by which the job as it is at its provider becomes the desired state."""
+        """Creates a plan that makes the job's current state at its provider the desired state."""
         return await self.call(
             "POST",
             f"/v1/resources/{_part(resource)}:accept",
@@ -1144,11 +1165,11 @@ class AsyncCalls:
         )
 
     async def preview_retries(self, body: RetryPreview) -> RetryPreviewResult:
-        """Delays of a retry policy."""
+        """Previews the delays of a retry policy."""
         return await self.call("POST", "/v1/retries:preview", body)
 
     async def preview_schedule(self, body: Preview) -> PreviewResult:
-        """Times of a rule that is not stored."""
+        """Previews a rule without storing it."""
         return await self.call("POST", "/v1/schedules:preview", body)
 
     async def list_tenants(
@@ -1176,7 +1197,9 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Operation:
-        """Pauses and closes a tenant now, and removes all that it has after a hold. Abort the operation to keep it."""
+        """Pauses and closes a tenant now, and deletes all its data after a hold period. Abort the operation to keep the
+        tenant.
+        """
         return await self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}",
@@ -1246,7 +1269,7 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
-        """Deletes a calendar that no schedule names."""
+        """Deletes a calendar that no schedule uses."""
         return await self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
@@ -1302,7 +1325,7 @@ class AsyncCalls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> CalendarPage:
-        """Its last ten definitions, newest first."""
+        """Lists a calendar's last ten definitions, newest first."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}/generations",
@@ -1361,7 +1384,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> DeadLetterGroups:
-        """Counts dead letters by what went wrong: how many failed alike, and since when."""
+        """Groups dead letters by error, with each group's count and earliest failure."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/dead-letters/groups",
@@ -1395,7 +1418,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> DeadLetterResults:
-        """Runs dead letters again: up to 1,000 by id, or all that match."""
+        """Replays dead letters: up to 1,000 by id, or all that match a filter."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/dead-letters:replay",
@@ -1458,6 +1481,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        keep_latest: bool | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> Execution:
@@ -1466,7 +1490,7 @@ class AsyncCalls:
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "keep_latest": keep_latest},
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
 
@@ -1515,7 +1539,7 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> CancelResult:
-        """Asks for the end of an execution."""
+        """Cancels an execution, or asks its worker to stop."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:cancel",
@@ -1525,7 +1549,7 @@ class AsyncCalls:
         )
 
     async def explain_execution(self, tenant: str, execution: str) -> Explanation:
-        """What an execution waits for: every gate on its way, who shut it, since when, and when it opens."""
+        """Explains what an execution is waiting for: each gate, who closed it and when, and when it opens."""
         return await self.call("GET", f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:explain")
 
     async def replay_execution(
@@ -1578,7 +1602,7 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Execution:
-        """Ends a backoff or delay early; one that may run already, or does, stays as it is."""
+        """Ends a backoff or delay early. An execution that is already ready or running is unchanged."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:retry_now",
@@ -1594,6 +1618,7 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        keep_latest: bool | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> SubmitBatchResult:
@@ -1602,7 +1627,7 @@ class AsyncCalls:
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions:batch",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "keep_latest": keep_latest},
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
 
@@ -1664,7 +1689,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Brake:
-        """Reads its brake; without one the mode is `off`."""
+        """Reads the circuit breaker. If none is set, the mode is `off`."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
@@ -1681,7 +1706,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
-        """Sets its brake; mode `off` removes it."""
+        """Sets the circuit breaker; mode `off` removes it."""
         return await self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
@@ -1698,7 +1723,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
@@ -1715,7 +1740,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return await self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
@@ -1734,7 +1759,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> KeyLimits:
-        """Grants nothing of it, in any queue, until resumed."""
+        """Pauses a concurrency key: none of its executions is leased, in any queue, until it is resumed."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:pause",
@@ -1774,6 +1799,7 @@ class AsyncCalls:
         state: str | None = None,
         calendar: str | None = None,
         prefix: str | None = None,
+        contains: str | None = None,
         queue: str | None = None,
         kind: str | None = None,
         label: str | None = None,
@@ -1792,6 +1818,7 @@ class AsyncCalls:
                 "state": state,
                 "calendar": calendar,
                 "prefix": prefix,
+                "contains": contains,
                 "queue": queue,
                 "kind": kind,
                 "label": label,
@@ -1808,7 +1835,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Schedule:
-        """Creates a schedule; its name is minted when left out."""
+        """Creates a schedule. Its name is generated if omitted."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules",
@@ -1824,15 +1851,16 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        cancel_open: Literal["request", "now"] | None = None,
         force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
-        """Deletes a schedule; its open executions stay."""
+        """Deletes a schedule; its open executions stay unless `cancel_open` is given."""
         return await self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
-            query={"dry_run": dry_run, "reason": reason, "force": force},
+            query={"dry_run": dry_run, "reason": reason, "cancel_open": cancel_open, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
         )
 
@@ -1865,7 +1893,7 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Schedule:
-        """Changes a schedule by a JSON merge patch (RFC 7396) of what GET answers."""
+        """Updates a schedule with a JSON merge patch (RFC 7396) of its GET representation."""
         return await self.call(
             "PATCH",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
@@ -1905,7 +1933,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> ScheduleDays:
-        """How its executions ended on each of the last 35 days."""
+        """Counts a schedule's execution outcomes for each of the last 35 days."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/days",
@@ -1923,7 +1951,7 @@ class AsyncCalls:
         cursor: str | None = None,
         view: Literal["basic", "full"] | None = None,
     ) -> GenerationPage:
-        """The definitions of a schedule, newest first: the present one and the 99 before it."""
+        """Lists a schedule's current definition and the 99 before it, newest first."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/generations",
@@ -1962,7 +1990,7 @@ class AsyncCalls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> OccurrenceRecordPage:
-        """The ledger: what became of each nominal time, newest first."""
+        """Lists a schedule's history: the outcome of each occurrence, newest first."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/occurrences",
@@ -1977,19 +2005,22 @@ class AsyncCalls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        skip_succeeded: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Runs the nominal times of a past range, as an operation."""
+        """Starts a backfill operation that runs the occurrences of a past time range."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:backfill",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "skip_succeeded": skip_succeeded},
             headers={"Idempotency-Key": idempotency_key},
         )
 
     async def explain_schedule(self, tenant: str, schedule: str) -> Explanation:
-        """Why a schedule fires or does not, what its next occurrence will meet, and what its open executions wait for."""
+        """Explains whether a schedule fires, what will block its next occurrence, and what its open executions are
+        waiting for.
+        """
         return await self.call("GET", f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:explain")
 
     async def pause_schedule(
@@ -2003,7 +2034,7 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Schedule:
-        """Stops firing until resumed."""
+        """Pauses a schedule until it is resumed."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:pause",
@@ -2023,7 +2054,7 @@ class AsyncCalls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> ResumeResult:
-        """Fires again; a pause is caught up only when asked for."""
+        """Resumes a schedule. Occurrences missed during the pause run only if requested."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:resume",
@@ -2042,7 +2073,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> TriggerResult:
-        """Creates an execution now, beside the rule."""
+        """Runs a schedule now, in addition to its regular occurrences."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:trigger",
@@ -2060,7 +2091,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> ScheduleBatchResult:
-        """Creates or replaces up to 1,000 schedules, each on its own."""
+        """Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules:batch",
@@ -2076,7 +2107,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/throttle",
@@ -2092,7 +2123,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return await self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/throttle",
@@ -2108,7 +2139,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> TenantUsage:
-        """What a tenant uses, beside its quotas."""
+        """Shows a tenant's usage and quotas."""
         return await self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/usage",
@@ -2124,7 +2155,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Tenant:
-        """Nothing of it fires or is granted until resumed."""
+        """Pauses a tenant: its schedules do not fire and its executions are not leased until it is resumed."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}:pause",
@@ -2142,7 +2173,7 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Tenant:
-        """Fires and grants again."""
+        """Resumes firing schedules and granting leases."""
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}:resume",
@@ -2192,7 +2223,9 @@ class AsyncCalls:
         return await self.call("POST", "/v1/tokens", body, query={"dry_run": dry_run, "reason": reason})
 
     async def revoke_token(self, token: str, *, dry_run: bool | None = None, reason: str | None = None) -> None:
-        """Ends a token and those that it minted, at once. Everybody may end their own, and what they minted."""
+        """Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those
+        derived from it.
+        """
         return await self.call("DELETE", f"/v1/tokens/{_part(token)}", query={"dry_run": dry_run, "reason": reason})
 
     async def rotate_token(
@@ -2203,7 +2236,7 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Gives a token another secret; the former one holds for a while."""
+        """Replaces a token's secret. The old secret, and the tokens minted with it, expire after `keep_old`."""
         return await self.call(
             "POST",
             f"/v1/tokens/{_part(token)}:rotate",
@@ -2218,7 +2251,9 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Makes a token of the caller's own, which may no more than they may and ends with theirs."""
+        """Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent
+        does.
+        """
         return await self.call("POST", "/v1/tokens:mint", body, query={"dry_run": dry_run, "reason": reason})
 
     async def get_own_token(
@@ -2236,7 +2271,7 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Tzdata:
-        """Says which zone data is active."""
+        """Shows which time zone data is active."""
         return await self.call("GET", "/v1/tzdata", query={"consistency": consistency, "min_index": min_index})
 
     async def put_tzdata(
@@ -2264,7 +2299,7 @@ class AsyncCalls:
         min_index: int | None = None,
         count: int | None = None,
     ) -> UpcomingOccurrences:
-        """What comes next, over all schedules, by time."""
+        """Lists upcoming occurrences, by time."""
         return await self.call(
             "GET",
             "/v1/upcoming",
@@ -2272,13 +2307,13 @@ class AsyncCalls:
         )
 
     async def list_workers(self, *, page_size: int | None = None, cursor: str | None = None) -> WorkerPage:
-        """Lists the workers seen since the leader took office, by id."""
+        """Lists the workers seen since the current leader was elected, by id."""
         return await self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor})
 
     async def sign_off_worker(self, worker: str, *, dry_run: bool | None = None) -> SignedOff:
-        """Ends a worker's polls and gives its leases back; no attempt is spent."""
+        """Signs a worker off: ends its polls and releases its leases without using an attempt."""
         return await self.call("DELETE", f"/v1/workers/{_part(worker)}", query={"dry_run": dry_run})
 
     async def drain_worker(self, worker: str, *, dry_run: bool | None = None) -> Worker:
-        """Tells a worker to claim no more."""
+        """Drains a worker: asks it to stop claiming work."""
         return await self.call("POST", f"/v1/workers/{_part(worker)}:drain", query={"dry_run": dry_run})

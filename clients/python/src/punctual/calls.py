@@ -24,7 +24,7 @@ Activity = TypedDict("Activity", {
 
 
 class AddMember(TypedDict):
-    """Body of `POST /v1/cluster/members`: an empty node joins."""
+    """Request body of `POST /v1/cluster/members`: an empty node joins."""
 
     api: str
     """Base URL of its API, such as `http://10.0.0.4:7070`."""
@@ -37,14 +37,14 @@ class AddMember(TypedDict):
 
 
 class AdvanceClock(TypedDict):
-    """Body of `POST /v1/dev/clock:advance`."""
+    """Request body of `POST /v1/dev/clock:advance`."""
 
     by: Span
     """How far to move the clock, at most 400 days. From 1ms to 400d."""
     until_idle: NotRequired[bool | None]
-    """`false` (default): at once, which is like an outage of that length. `true`: from one due time to the next, as
-    time passes; at each the clock stands still until no worker has anything left to do. Workers that are silent for
-    the length of a lease, in real time, are not waited for; one call waits 50 s at most.
+    """With `false` (default), the clock jumps, like an outage of that length. With `true`, it steps from one due time
+    to the next and waits at each until all workers are idle. It does not wait for a worker that has been silent for
+    a lease duration in real time. One request waits at most 50 s.
     """
 
 
@@ -54,20 +54,22 @@ class Approvers(TypedDict):
     allow_author: NotRequired[bool | None]
     """The plan's author may be one of them."""
     count: NotRequired[int | None]
-    """How many of them; left out: 1."""
+    """Number of approvals required. Default: 1."""
     expires_after: NotRequired[Span | None]
     """From 1m to 7d."""
     group: NotRequired[list[str] | None]
-    """Globs of names of tokens; left out: every operator and admin. A minted token counts as the one that minted it."""
+    """Globs that match the approvers' token names. Default: every operator and admin. A derived token counts as its
+    parent.
+    """
     only_over_limits: NotRequired[bool | None]
     """Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied."""
 
 
 class Attempt(TypedDict):
-    """One try under one lease."""
+    """One attempt to run an execution, under one lease."""
 
     attempt: int
-    """Number of the attempt, from 1; a lease that spends none repeats it."""
+    """Number of the attempt, from 1. The number repeats after a lease that did not count as an attempt."""
     delay_ms: int | None
     """Delay before the attempt that follows; `null`: none follows."""
     ended_at: Instant | None
@@ -83,9 +85,9 @@ class Attempt(TypedDict):
     outcome: AttemptOutcome | None
     """How it ended; `null`: under way."""
     truncated: bool
-    """The error was cut or left out for its size."""
+    """Whether the error was truncated or omitted because of its size."""
     worker_id: str
-    """Id of the worker that had it."""
+    """Id of the worker that held the lease."""
 
 
 # How an attempt ended.
@@ -107,11 +109,11 @@ class Attribution(TypedDict):
     """Who did something."""
 
     at: Instant
-    """When."""
+    """When the action was taken."""
     by: str
     """Name of their token."""
     reason: str | None
-    """Why, in their words."""
+    """The reason that the user gave."""
 
 
 class AuditLink(TypedDict):
@@ -126,7 +128,7 @@ class AuditLink(TypedDict):
     previous: str | None
     """Hash of the link before it."""
     problem: str | None
-    """What the answering node finds wrong here; `null`: nothing."""
+    """The integrity problem that the responding node found here; `null` if there is none."""
     records: list[LinkedRecord]
     """In the order in which they are hashed."""
 
@@ -140,6 +142,8 @@ class AuditRecord(TypedDict):
     """Who: a name, `anonymous`, or `leader` for the server itself."""
     at: Instant
     """When it was done, on the cluster's clock."""
+    filter: str | None
+    """For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`."""
     id: str
     """Name of the object."""
     log_index: int
@@ -154,7 +158,8 @@ class AuditRecord(TypedDict):
     """Owner of the object, or the tenant itself; `null`: it belongs to none."""
 
 
-# Body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`, whether they ran or not.
+# Request body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times that already ran
+# run again, unless the request has `skip_succeeded=true`.
 Backfill = TypedDict("Backfill", {
     "canary": "NotRequired[int | None]",
     "from": "Instant",
@@ -177,8 +182,8 @@ class Backlog(TypedDict):
     parked: int
     """Ready, but held back by a concurrency key."""
     ready: int
-    """Executions that are due and wait for a worker, or for a pause, a rate or a limit of their queue or tenant to let
-    them go.
+    """Executions that are due and are waiting for a worker, or are blocked by a pause, rate limit or other limit of
+    their queue or tenant.
     """
     waiting: int
     """Executions that are due later."""
@@ -189,46 +194,50 @@ BlockedBy = Literal["limit", "breaker", "connection", "window", "policy_recheck"
 
 
 class Brake(TypedDict):
-    """A circuit breaker: while most attempts fail, it lets only single probes through, and the rest waits."""
+    """A circuit breaker. While most attempts fail, it lets only single probe attempts through and other executions wait."""
 
     max_failed: NotRequired[int | None]
-    """It engages when more of the latest attempts than this have failed, in percent."""
+    """The circuit breaker engages when more than this percentage of recent attempts failed."""
     mode: NotRequired[BrakeMode | None]
-    """`automatic`: by outcomes; `manual`: engaged until the mode is changed; `off`: there is none."""
+    """`automatic`: engages when attempts fail; `manual`: engaged until the mode is changed; `off`: disabled."""
     notify: NotRequired[Notify | None]
-    """Who is told of `brake_engaged` and `brake_released`."""
+    """Notifications for `brake_engaged` and `brake_released`."""
     probe_every: NotRequired[Span | None]
     """From 1s to 1h."""
     ramp: NotRequired[Span | None]
     """From 0s to 1d."""
     status: NotRequired[BrakeStatus | None]
     """Set by the server; ignored in requests."""
+    warnings: NotRequired[list[Warning]]
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+    write, and only if there are any.
+    """
     window: NotRequired[int | None]
-    """How many of the latest attempts count."""
+    """Number of recent attempts to evaluate."""
 
 
-# Who engages and releases a brake.
+# How a circuit breaker is controlled.
 BrakeMode = Literal["automatic", "manual", "off"]
 
-# How much a brake lets through.
+# The state of a circuit breaker.
 BrakeState = Literal["released", "engaged", "opening"]
 
 
 class BrakeStatus(TypedDict):
-    """Where a brake stands."""
+    """The current status of a circuit breaker."""
 
     failed: int
-    """Failures among the latest attempts; counted anew when it begins to open."""
+    """Number of failures among recent attempts. The count restarts when the state becomes `opening`."""
     name: str
-    """Which one; of a key `tenant/key`."""
+    """Name of the object; `tenant/key` for a concurrency key."""
     rate: Rate | None
-    """Leases that it allows now; `null`: all."""
+    """The current rate limit for leases; `null`: no limit."""
     scope: str
     """What it watches: `queue`, `kind` or `key`."""
     since: Instant | None
     """When it last engaged; `null`: it is released."""
     state: BrakeState
-    """How much it lets through."""
+    """Whether the circuit breaker is released, engaged or opening."""
 
 
 # Which occurrence is skipped when the buffer is full.
@@ -259,10 +268,10 @@ class Calendar(TypedDict):
 
 
 class CalendarStatus(TypedDict):
-    """Who uses a calendar, and whether they follow its latest change."""
+    """How many schedules use a calendar, and whether its latest change has reached them all."""
 
     moves: Moves | None
-    """In a dry run: what the change would move."""
+    """In a dry run: the schedules whose times would change."""
     replanning: bool
     """Some of them may still show times of an earlier definition."""
     schedules: int
@@ -272,12 +281,12 @@ class CalendarStatus(TypedDict):
 
 
 class Cancel(TypedDict):
-    """Body of `:cancel`; may be left out."""
+    """Request body of `:cancel`; optional."""
 
     mode: NotRequired[CancelMode | None]
     """What happens to an execution that is leased."""
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
 # How a leased execution is cancelled.
@@ -285,31 +294,31 @@ CancelMode = Literal["request", "now"]
 
 
 class CancelRequested(TypedDict):
-    """A request to cancel, on record."""
+    """A recorded request to cancel an execution."""
 
     at: Instant
-    """When somebody asked."""
+    """When cancellation was requested."""
     by: str
     """Who asked: a name, or `anonymous`."""
     reason: str | None
-    """Why, in their words."""
+    """The reason that the user gave."""
 
 
 class CancelResult(TypedDict):
-    """Answer of `:cancel`: what it did."""
+    """Response body of `:cancel`."""
 
     execution_id: str
     """Id of the execution."""
     outcome: Cancelled
-    """What the cancel did."""
+    """The outcome of the cancel request."""
     state: ExecutionState
     """State of the execution now."""
 
 
-# What a cancel did.
+# The outcome of a cancel request.
 Cancelled = Literal["cancelled", "requested", "already_final"]
 
-# What is caught up of a pause.
+# Which occurrences missed during a pause run on resume.
 CatchUp = Literal["none", "latest", "all"]
 
 # Why an execution exists.
@@ -327,7 +336,7 @@ class ChangeWindow(TypedDict):
     duration: Span
     """How long it stays open."""
     time_zone: NotRequired[str | None]
-    """In which `cron` is read; left out: UTC."""
+    """The time zone for `cron`. Default: UTC."""
 
 
 class ChildPlan(TypedDict):
@@ -342,29 +351,31 @@ class ChildPlan(TypedDict):
 
 
 class Claim(TypedDict):
-    """A wish for work. Only `worker_id` is required (and `queues`, where the path names none)."""
+    """A worker's request for work. `worker_id` is required, and so is `queues` unless the path names a queue."""
 
     kinds: NotRequired[list[str] | None]
-    """Kinds that it has handlers for, at most 256; `null`: all."""
+    """Kinds that the worker has handlers for, at most 256; `null` means all."""
     labels: NotRequired[dict[str, str] | None]
-    """Labels that it shows to executions with `requires`; at most 32. `ann,bob` shows both values, and `*` every one."""
+    """The worker's labels, matched against each execution's `requires`; at most 32. `ann,bob` matches either value, and
+    `*` matches any.
+    """
     lease_ms: NotRequired[int | None]
     """Length of each lease: 1 s to 24 h."""
     max: NotRequired[int | None]
-    """Most leases to give, up to 1,000."""
+    """Maximum number of leases to return, up to 1,000."""
     max_bytes: NotRequired[int | None]
-    """Most payload bytes of all leases together, up to 8 MiB; the first lease is given whatever its size."""
+    """Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size."""
     queues: NotRequired[list[str] | None]
-    """Queues in order of preference, at most 32; `*` alone: every queue. Not where the path names one."""
+    """Queues in order of preference, at most 32; `*` alone means every queue. Not allowed if the path names a queue."""
     reports: NotRequired[list[ReportItem]]
     """Reports on earlier leases, at most 1,000. Applied first, in the same log entry. Default: `[]`."""
     request_id: NotRequired[str | None]
-    """At least 128 random bits as text: a repeat within five minutes answers the leases of the first answer."""
+    """At least 128 random bits as text. Repeating a claim with the same id within five minutes returns the same leases."""
     slots: NotRequired[int | None]
-    """Most leases that the worker may hold in all; `null`: no bound."""
+    """Maximum number of leases that the worker may hold in all; `null`: no limit."""
     start_confirmation_ms: NotRequired[int | None]
-    """It will confirm the start (by a renewal) within this, 100 ms to 10 s; `null`: not asked for. Otherwise the work
-    is given back, and no attempt is spent.
+    """Time within which the worker must confirm the start by renewing the lease, 100 ms to 10 s. If it does not, the
+    execution is released without using an attempt. With `null`, no confirmation is needed.
     """
     wait_ms: NotRequired[int | None]
     """How long to wait for work, at most 60,000. Keep it to a third of `lease_ms`: a lease counts from when the claim
@@ -375,33 +386,35 @@ class Claim(TypedDict):
 
 
 class ClaimResult(TypedDict):
-    """Answer to a claim."""
+    """The response to a claim."""
 
     drain: bool
-    """An operator wants this worker to claim no more: finish, and sign off."""
+    """An operator is draining this worker: it should stop claiming, finish its work and sign off."""
     leases: list[Lease]
-    """What was granted; empty when nothing came in time."""
+    """The granted leases; empty if no work became available in time."""
     poll_after_ms: int
     """How long to wait before the next claim."""
     replayed: bool
     """The leases are those of an earlier claim with the same `request_id`."""
     reports: list[ReportResult]
-    """Answers to `reports`, in order."""
+    """The results of the request's `reports`, in order."""
     server_time: Instant | None
-    """The cluster's clock when the answer was made: compare `deadline_at` with it, not with your own."""
+    """The cluster's time when the response was created. Compare `deadline_at` with this, not with the worker's clock."""
 
 
 class ClockNow(TypedDict):
-    """Answer of `POST /v1/dev/clock:advance`."""
+    """Response body of `POST /v1/dev/clock:advance`."""
 
     left_ms: int
-    """What is left of `by`, when `until_idle` took too long for one answer: ask for that next."""
+    """The part of `by` that remains if `until_idle` did not finish within one request. Send it as `by` in the next
+    request.
+    """
     now: Instant
     """What the clock shows now."""
 
 
 class Cluster(TypedDict):
-    """The cluster as the answering node sees it."""
+    """The cluster as the responding node sees it."""
 
     applied_index: int | None
     """Last index applied here."""
@@ -410,11 +423,11 @@ class Cluster(TypedDict):
     committed_index: int | None
     """Last index known to be committed."""
     feature_level: int
-    """What the cluster may use: rises by itself once every member reads a higher level, and never falls."""
+    """The cluster's feature level. It rises automatically once every member supports a higher level, and never falls."""
     figures: list[Figure]
-    """Figures of the leader, when this node leads."""
+    """The leader's metrics, if this node is the leader."""
     in_office: bool | None
-    """The leader is in office: it fires and grants."""
+    """Whether the leader is ready to fire schedules and grant leases."""
     joint: bool
     """A change of members is under way."""
     last_log_index: int | None
@@ -424,7 +437,7 @@ class Cluster(TypedDict):
     log_time: Instant | None
     """Time of the replicated state on this node; `null` until somebody uses the cluster."""
     members: list[Member]
-    """Everybody who belongs to it."""
+    """The members of the cluster."""
     node: int
     """Id of the node that answered."""
     paused: Paused | None
@@ -442,7 +455,7 @@ class Cluster(TypedDict):
     tzdata: str | None
     """Zone data release used for planning."""
     version: str
-    """Version of its program."""
+    """The node's Punctual version."""
 
 
 class ClusterLimits(TypedDict):
@@ -464,47 +477,47 @@ class CompleteItem(TypedDict):
     """One lease whose work is done, with its result."""
 
     attempt: int
-    """Number of the attempt, as its lease names it."""
+    """The lease's attempt number."""
     execution_id: str
-    """Id of the execution, as its lease names it."""
+    """The lease's execution id."""
     fencing_token: int
-    """Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes."""
+    """The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes."""
     result: NotRequired[Json]
     """Kept with the execution; at most 64 KiB."""
 
 
 class CompleteLeases(TypedDict):
-    """Body of `leases:complete`: work that is done."""
+    """Request body of `leases:complete`: work that is done."""
 
     leases: list[CompleteItem]
-    """What is done, at most 1,000; each has an answer of its own."""
+    """The completed leases, at most 1,000; each has its own result."""
     worker_id: str
     """Id of the worker, as in its claims."""
 
 
 class Concern(TypedDict):
-    """Something that needs somebody."""
+    """A problem that needs attention."""
 
     condition: str
-    """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `awaiting_approval`, or a sync state."""
+    """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `awaiting_approval`, or a sync state."""
     count: int
     """How many executions, resources or plans it is about, where that is known; else 0."""
     detail: str
-    """In a sentence, for people."""
+    """A human-readable description."""
     id: str
     """Name of the group, schedule, queue, operation or provider; empty for the cluster."""
     object: ConcernObject
     """The kind of thing that `id` names."""
     tenant: str | None
-    """Whose it is; `null` for the cluster and for queues."""
+    """The object's tenant; `null` for the cluster and for queues."""
 
 
-# What a `Concern` is about; the worst first.
+# The subject of a `Concern`, most severe first.
 ConcernObject = Literal["cluster", "dead_letters", "schedule", "queue", "operation", "resources", "provider", "plans"]
 
 
 class ControlSummary(TypedDict):
-    """The control plane in numbers."""
+    """Summary metrics of the control plane."""
 
     approval_age_ms: int
     """Age of the oldest of them."""
@@ -527,32 +540,32 @@ class ControlSummary(TypedDict):
 
 
 class CreateOperation(TypedDict):
-    """Body that begins an operation. Only `action` is required."""
+    """Request body that starts a bulk operation. Only `action` is required."""
 
     action: OperationAction
-    """What is done. A `backfill` has a call of its own, `…/schedules/{schedule}:backfill`."""
+    """The action to perform. A `backfill` has its own endpoint, `…/schedules/{schedule}:backfill`."""
     canary: NotRequired[int | None]
-    """Executions that `replay` makes first. It goes on when each of them has been tried."""
+    """Number of executions that `replay` creates first. It continues when each of them has been attempted."""
     filter: OperationFilter
-    """To what; `{}`: to all that the action is about."""
+    """Selects the objects to act on; `{}` selects all that the action applies to."""
     max_failed: NotRequired[int | None]
-    """`replay` pauses itself when more of its executions than this fail at their first attempt, in percent; 100: never."""
+    """`replay` pauses itself when more than this percentage of its executions fail their first attempt; 100: never."""
     mode: NotRequired[CancelMode | None]
     """How `cancel` ends running executions."""
     ramp: NotRequired[Span | None]
     """From 0s to 1d."""
     rate: NotRequired[int | None]
-    """Most things dealt with in a second."""
+    """Maximum number of items processed per second."""
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
     set: NotRequired[ScheduleChanges | None]
     """What `update_schedules` changes."""
     tenant: NotRequired[str | None]
-    """Tenant whose work is meant."""
+    """The tenant whose work is affected."""
 
 
 class CreatePlan(TypedDict):
-    """Asks what has to change so that a collection is as its manifests say."""
+    """A request for the changes that would make a collection match its manifests."""
 
     adopt: NotRequired[bool | None]
     """Take over objects that exist and are not managed."""
@@ -569,7 +582,7 @@ class CreatePlan(TypedDict):
     source_ref: NotRequired[str | None]
     """Where the manifests came from, such as a commit. Not part of the hash."""
     unpin: NotRequired[bool | None]
-    """Allow what was rolled back."""
+    """Allow a version that was rolled back to be applied again."""
 
 
 class CreateRollback(TypedDict):
@@ -580,24 +593,24 @@ class CreateRollback(TypedDict):
     resource: NotRequired[str | None]
     """One resource, such as `Schedule/billing/close-day`."""
     version: NotRequired[int | None]
-    """The version of `resource` to go back to; left out: the previous one."""
+    """The version of `resource` to go back to. Default: the previous one."""
 
 
 class CreateToken(TypedDict):
-    """Body of `POST /v1/tokens` and of `:mint`."""
+    """Request body of `POST /v1/tokens` and of `:mint`."""
 
     expires_in: NotRequired[Span | None]
     """From 1s to 3650d."""
     payloads: NotRequired[bool | None]
     """Show payloads, results, progress and errors to its holder (default: no)."""
     queues: NotRequired[list[str] | None]
-    """Queues that it reaches, in the same way."""
+    """Queues that the token can access, in the same format as `tenants`."""
     roles: NotRequired[list[Role] | None]
-    """What it is for. `:mint`: as the parent, if left out."""
+    """The token's roles. For `:mint`, the default is the parent's roles."""
     tenants: NotRequired[list[str] | None]
-    """Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all, or those of the parent."""
+    """Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all, or the parent's tenants."""
     token: NotRequired[str | None]
-    """Its name. `:mint` may leave it out, and draws one that begins with the name of the parent."""
+    """The token's name. Optional for `:mint`, which generates a name that starts with the parent's name."""
 
 
 # How two restricted day fields combine.
@@ -605,72 +618,98 @@ DayMatch = Literal["and", "or"]
 
 
 class DeadLetterChoice(TypedDict):
-    """Body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`."""
+    """Request body of `dead-letters:replay` and `:discard`: either `execution_ids` or `filter`."""
 
     execution_ids: NotRequired[list[str] | None]
     """Ids of dead letters, at most 1,000."""
     filter: NotRequired[OperationFilter | None]
-    """Begins an operation on all that match, at the default pace; `POST /v1/operations` takes another."""
+    """Starts a bulk operation on all matching dead letters, at the default rate. Use `POST /v1/operations` to set
+    another rate.
+    """
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
 class DeadLetterGroup(TypedDict):
-    """Dead letters of a tenant that failed alike: the same type of error, and the same first line but for numbers, ids
+    """A tenant's dead letters with a similar error: the same error type and the same first line, ignoring numbers, ids
     and quoted text.
     """
 
     count: int
-    """How many there are."""
+    """Number of dead letters in the group."""
     error_type: str | None
-    """Type of the last error, or the way in which the last attempt ended; `null`: the token does not see errors."""
+    """The type of the last error, or how the last attempt ended; `null` if the token cannot read errors."""
     execution_id: str | None
     """Id of the latest one; `null`: it was discarded."""
     first_at: Instant | None
     """When the first of them ended."""
     group: str
-    """Its name, for the parameter `group` of lists. That of zeros only holds what found no room for a group of its own."""
+    """The group's name, for the `group` parameter of list requests. The all-zero name collects dead letters for which
+    no group could be added.
+    """
     kind: str | None
     """Kind of the latest one."""
     last_at: Instant | None
     """When the latest of them ended."""
     message: str | None
-    """First line of the error, with `#` for what holds a number and `…` for quoted text."""
+    """The first line of the error, with `#` in place of words that contain a number and `…` in place of quoted text."""
     queue: str | None
-    """The queue that they were in; `null`: it is the group of those without one of their own."""
+    """The dead letters' queue; `null` for the all-zero group."""
     recent_count: int
-    """How many have come since `recent_since`."""
+    """Number of dead letters since `recent_since`."""
     recent_since: Instant | None
-    """Since when they have been coming without a break of more than an hour."""
+    """Start of the latest run of dead letters without a gap of more than an hour."""
 
 
 class DeadLetterGroups(TypedDict):
-    """Answer of `dead-letters/groups`: the largest groups first."""
+    """Response body of `dead-letters/groups`: the largest groups first."""
 
     complete: bool
-    """These are all of them, with all that they count."""
+    """Whether all groups are listed, with complete counts."""
     items: list[DeadLetterGroup]
     """The groups, at most 1,000."""
 
 
+class DeadLetterLimit(TypedDict):
+    """A limit on the number of dead letters in a queue."""
+
+    max: NotRequired[int | None]
+    """Maximum number of dead letters that each tenant keeps in the queue. The leader checks about every 10 seconds and
+    deletes the oldest ones over the limit. `null`: no limit.
+    """
+
+
 class DeadLetterResult(TypedDict):
-    """What became of one dead letter."""
+    """The result for one dead letter."""
 
     execution_id: str
     """Id as it was sent."""
     replayed_as: str | None
-    """Id of its replay; `null` after a discard, a refusal or a dry run."""
+    """Id of the replay; `null` after a discard, an error or a dry run."""
     result: ItemStatus
-    """Status (201: replayed, 200: it was already, 204: discarded) and, when refused, why."""
+    """The HTTP status (201: replayed, 200: already replayed, 204: discarded), and the error if the item was rejected."""
 
 
 class DeadLetterResults(TypedDict):
-    """Answer of `dead-letters:replay` and `:discard`."""
+    """Response body of `dead-letters:replay` and `:discard`."""
 
     items: list[DeadLetterResult]
     """One for each id, in request order."""
     operation: Operation | None
-    """The operation that a filter has begun."""
+    """The operation that was started for a filter."""
+
+
+class DeadLetterStats(TypedDict):
+    """A queue's dead letter limit, and how many dead letters of all tenants the server removed from the queue."""
+
+    dropped: int
+    """Dead letters removed because of `max`."""
+    expired: int
+    """Dead letters removed because their retention ended."""
+    last_removed_at: Instant | None
+    """When the server last removed one for either reason."""
+    max: int | None
+    """Maximum number of dead letters that each tenant keeps in the queue. `null`: no limit."""
 
 
 # How a cron expression is read.
@@ -700,60 +739,60 @@ DstOverlap = Literal["first", "second", "both"]
 
 
 class Execution(TypedDict):
-    """One unit of work to finish."""
+    """One run of a job, including its retries."""
 
     after: list[str]
     """Executions that must end first."""
     attempts: list[Attempt]
     """The first attempt and the latest others, oldest first; the last one may be under way."""
     attempts_started: int
-    """Attempts spent so far."""
+    """Number of attempts used so far."""
     cancel: CancelRequested | None
     """Who asked for it to be cancelled, when and why."""
     cause: Cause
-    """Why it exists: its occurrence came, or somebody asked for it."""
+    """Why the execution was created, such as a schedule's occurrence or a submission."""
     concurrency_key: str | None
     """Limits how many executions with the same key run together in the tenant."""
     created_at: Instant | None
     """When it was created."""
     due_at: Instant | None
-    """When it may run for the first time."""
+    """When the first attempt is due."""
     error_group: str | None
-    """The dead letters that failed alike: a name for the parameter `group` of lists."""
+    """Identifies dead letters with a similar error. Pass it as the `group` parameter of a list request."""
     execution_id: str
     """Id, unique in the tenant."""
     final_reason: FinalReason | None
-    """Why it is final."""
+    """Why the execution reached its final state."""
     finished_at: Instant | None
-    """When it became final."""
+    """When the execution reached a final state."""
     generation: int | None
     """Generation of the schedule's definition that it was created with."""
     incarnation: int | None
-    """Tells its schedule from an earlier one of the same name."""
+    """Distinguishes the execution's schedule from an earlier schedule with the same name."""
     key_slots: NotRequired[int | None]
-    """Slots of its concurrency key that a lease takes; left out: one."""
+    """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: str
     """Name of the handler that a worker must have."""
     labels: dict[str, str]
-    """Names and values to find it by."""
+    """Labels for filtering executions."""
     lateness_ms: int | None
-    """From its due time to its first lease."""
+    """Time from the due time to the first lease."""
     lease_losses: int
-    """Leases that ended without a report, or were taken away."""
+    """Number of leases that ended without a report or were revoked."""
     next_attempt_at: Instant | None
     """When it may be leased again, while it is backing off."""
     nominal_at: Instant | None
     """Nominal time of its occurrence; `null`: submitted, or fired by hand."""
     notify: NotRequired[Notify | None]
-    """What is told of its end, and to whom; left out: nothing."""
+    """Notifications to send when the execution finishes. Absent if there are none."""
     operation: str | None
-    """The operation that made it."""
+    """The bulk operation that created this execution."""
     otherwise: Otherwise | None
-    """What becomes of it if they end differently."""
+    """What happens to this execution if `run_if` is not met."""
     payload: NotRequired[Json]
     """Given to the worker; left out in the basic view."""
     prefers: NotRequired[Preference | None]
-    """Workers that get it first."""
+    """Workers that get the first chance to claim the execution."""
     priority: int
     """0 to 9; 9 goes first."""
     progress: Json
@@ -761,45 +800,51 @@ class Execution(TypedDict):
     queue: str
     """Name of its queue."""
     releases: int
-    """Leases given back or not delivered; they spend no attempt."""
+    """Number of leases that were released or not delivered. They do not count as attempts."""
     replay_of: str | None
-    """The dead letter that it runs again."""
+    """The dead letter that this execution replays."""
     replayed_as: str | None
     """The execution that runs this dead letter again."""
     requires: dict[str, str]
-    """Labels that a worker must show to get it."""
+    """Labels that a worker must have to claim the execution."""
     result: Json
     """What the worker returned, at most 64 KiB."""
     retry: RetryPolicy
     """How often and when a failed attempt is tried again."""
     revision: str
-    """Its ETag: changes when a person changes it. Opaque."""
+    """The execution's ETag, an opaque value that changes when a user modifies the execution."""
     run_if: RunIf | None
-    """How they must end; `null`: there are none."""
+    """How the executions in `after` must finish; `null` if there are none."""
     schedule_id: str | None
     """Name of its schedule; `null`: submitted directly."""
     spared: int
-    """Failures that spent no attempt because a brake was engaged."""
+    """Number of failures that did not count as attempts because a circuit breaker was engaged."""
     started_at: Instant | None
     """When it was leased for the first time."""
     state: ExecutionState
-    """Where it stands; the last four states are final."""
+    """The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final."""
     state_since: Instant | None
-    """Since when it is in this state."""
+    """When the execution entered this state."""
     tenant: str
     """Tenant that owns it."""
     timeouts: Timeouts
-    """How long it may take."""
+    """Time limits for the execution."""
     traceparent: str | None
     """W3C trace context of its creator."""
     truncated: bool
-    """Error, result or progress was cut to its bound."""
+    """Whether the error, result or progress was truncated to its size limit."""
     unique_key: str | None
     """Forbids a second open execution with the same key in the tenant."""
     view: NotRequired[View | None]
     """`basic`: the payload was left out; read it with `?view=full`."""
     waiting_for: str | None
-    """What it waits for, in a few words for people; `null`: it runs or is final. `:explain` tells more."""
+    """A short description of what the execution is waiting for; `null` if it is running or finished. `:explain` gives
+    details.
+    """
+    warnings: NotRequired[list[Warning]]
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+    write, and only if there are any.
+    """
 
 
 # States of an execution.
@@ -816,12 +861,12 @@ ExecutionState = Literal[
 
 
 class ExplainedGate(TypedDict):
-    """One thing that must let work through before it goes on."""
+    """A condition that must be met before work can run."""
 
     blockers: list[str]
     """Open executions that stand in the way, at most 10."""
     by: str | None
-    """Who shut it."""
+    """Who closed the gate."""
     detail: str | None
     """Why something waits here, in one sentence; `null`: nothing does."""
     gate: str
@@ -834,35 +879,39 @@ class ExplainedGate(TypedDict):
     limit: int | None
     """The limit that is reached."""
     passed: bool
-    """Nothing waits here."""
+    """Whether the condition is met."""
     reason: str | None
-    """Why they did, in their words."""
+    """The reason that the user gave."""
     since: Instant | None
-    """Since when it is shut."""
+    """When the gate closed."""
     until: Instant | None
-    """When it opens by itself at the earliest; `null`: when something ends or somebody changes it."""
+    """The earliest time at which the gate opens automatically; `null` if it opens only when other work ends or a user
+    changes it.
+    """
     used: int | None
-    """What is in use of it."""
+    """The current usage of that limit."""
 
 
 class Explanation(TypedDict):
-    """Answer of `:explain`: what an execution, a schedule or a queue waits for. Grants are decided by the same gates."""
+    """Response body of `:explain`: what an execution, a schedule or a queue is waiting for. The scheduler uses the same
+    checks (gates) to grant leases.
+    """
 
     at: Instant | None
     """Time of the cluster at which this was true."""
     gates: list[ExplainedGate]
-    """Every gate on its way, in the order in which they are judged."""
+    """All gates, in the order in which they are checked."""
     notes: list[str]
-    """What else there is to know."""
+    """Additional information."""
     since: Instant | None
-    """Since when it is in this state."""
+    """When the object entered this state."""
     state: str
     """State of the execution or schedule; of a queue `active` or `paused`."""
     summary: str
-    """The answer in one sentence."""
+    """A one-sentence summary."""
     waiting: list[WaitingWork]
-    """Of a schedule its open executions, of a queue its ready work by what it needs, each with what holds it back. The
-    first ones only.
+    """A schedule's open executions, or a queue's ready executions grouped by their requirements, each with what blocks
+    it. Only the first entries are listed.
     """
     waiting_for: ExplainedGate | None
     """The first gate that holds it back; `null`: none does."""
@@ -872,24 +921,24 @@ class FailItem(TypedDict):
     """One lease whose attempt failed, with its error."""
 
     attempt: int
-    """Number of the attempt, as its lease names it."""
+    """The lease's attempt number."""
     error: NotRequired[WorkerError | None]
     """What went wrong; kept with the attempt."""
     execution_id: str
-    """Id of the execution, as its lease names it."""
+    """The lease's execution id."""
     fencing_token: int
-    """Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes."""
+    """The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes."""
     retry_in_ms: NotRequired[int | None]
-    """The worker's own delay, clamped to `max_backoff`."""
+    """A retry delay that overrides the retry policy's, limited to `max_backoff`."""
     retryable: NotRequired[bool | None]
     """`false`: dead-letter at once."""
 
 
 class FailLeases(TypedDict):
-    """Body of `leases:fail`: attempts that failed."""
+    """Request body of `leases:fail`: attempts that failed."""
 
     leases: list[FailItem]
-    """What failed, at most 1,000; each has an answer of its own."""
+    """The failed leases, at most 1,000; each has its own result."""
     worker_id: str
     """Id of the worker, as in its claims."""
 
@@ -909,7 +958,7 @@ class FeedEvent(TypedDict):
     action: str
     """Object and verb, such as `execution.succeeded` or `schedule.pause`."""
     actor: str
-    """Who wanted it: a name, `anonymous`, or `leader` for the server and for workers."""
+    """Who caused the event: a name, `anonymous`, or `leader` for the server and for workers."""
     at: Instant
     """When it happened, on the cluster's clock."""
     attempt: int | None
@@ -917,7 +966,7 @@ class FeedEvent(TypedDict):
     cause: str | None
     """Why it happened: the execution's `cause` or `final_reason`, the attempt's `outcome`, or the reason of a skip."""
     event_id: str
-    """Its position, the same on every node. Give it as `after` to resume behind it."""
+    """The event's position, the same on every node. Pass it as `after` to resume after this event."""
     id: str
     """Name of the object."""
     kind: str | None
@@ -925,9 +974,9 @@ class FeedEvent(TypedDict):
     log_index: int
     """The `X-Log-Index` of the write."""
     queue: str | None
-    """Queue of the work; `null` in events that are audit records, as all that follows."""
+    """The execution's queue. This field and the following ones are `null` in events that are audit records."""
     reason: str | None
-    """Why, in their words."""
+    """The reason that the user gave."""
     request_id: str | None
     """Id of the request, for support."""
     schedule_id: str | None
@@ -935,22 +984,22 @@ class FeedEvent(TypedDict):
     tenant: str | None
     """Owner of the object, or the tenant itself; `null`: it belongs to none."""
     worker_id: str | None
-    """Who had that attempt."""
+    """The worker that ran that attempt."""
 
 
 class FeedEvents(TypedDict):
-    """Answer of a poll."""
+    """Response to a poll of the change feed."""
 
     events: list[FeedEvent]
     """Oldest first."""
     more: bool
     """The end of the feed was not reached: ask again at once."""
     next: str
-    """`after` of the next call. It also moves past events that the filters leave out."""
+    """Pass this as `after` in the next request. It also advances past events that the filters exclude."""
 
 
 class FieldError(TypedDict):
-    """One wrong place in a request."""
+    """An error in one field of a request."""
 
     code: str
     """The broken rule, in snake_case."""
@@ -961,7 +1010,7 @@ class FieldError(TypedDict):
 
 
 class Figure(TypedDict):
-    """One figure of the leader."""
+    """One metric of the leader."""
 
     name: str
     """Its name, as in `/metrics` without the prefix, with its labels."""
@@ -985,7 +1034,7 @@ FinalReason = Literal[
 
 
 class Forecast(TypedDict):
-    """Answer of `/v1/forecast`: occurrences by minute."""
+    """Response body of `/v1/forecast`: occurrences by minute."""
 
     busiest: list[ForecastSchedule]
     """The schedules with the most occurrences in these minutes; at most 100."""
@@ -994,7 +1043,7 @@ class Forecast(TypedDict):
     minutes: list[int]
     """Occurrences that become due in each minute."""
     sampled: bool
-    """`minutes` is an estimate from those, and `busiest` names only some."""
+    """Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete."""
     schedules: int
     """How many schedules the tenants have."""
     start: Instant
@@ -1018,56 +1067,62 @@ class Generation(TypedDict):
     """One definition of a schedule, present or earlier."""
 
     current: bool
-    """It is the definition in force."""
+    """Whether this is the current definition."""
     generation: int
     """Its number, from 1."""
     revision: str
-    """The schedule's revision under it, as it last was."""
+    """The schedule's last revision with this definition."""
     schedule: Schedule
-    """The definition. It has neither `status` nor `revision`, so that a `PUT` of it brings it back."""
+    """The definition, without `status` and `revision`. Send it in a `PUT` to restore it."""
     since: Instant | None
-    """When it came into force."""
+    """When this definition took effect."""
 
 
 class Health(TypedDict):
-    """Answer of `/healthz` and `/readyz`."""
+    """Response body of `/healthz` and `/readyz`."""
 
     checks: list[HealthCheck]
-    """What was looked at."""
+    """The checks that were run."""
     status: str
     """`ok`, or why not."""
 
 
 class HealthCheck(TypedDict):
-    """One thing that was looked at."""
+    """One health check."""
 
     detail: str
-    """What was found, for people."""
+    """A human-readable result."""
     name: str
     """Name of the check."""
     ok: bool
-    """Whether it is well."""
+    """Whether the check passed."""
 
 
 class HttpCall(TypedDict):
-    """One HTTP call."""
+    """The request that an HTTP job sends."""
 
     body: NotRequired[Json]
-    """What is sent: a text as it is, anything else as JSON."""
+    """The request body: a string is sent as text, anything else as JSON. `${NAME}` is replaced by the secret of that
+    name if there is one. Escape the dollar sign in the JSON source (code point 0024) to keep such text as it is.
+    """
     expect: NotRequired[list[int] | None]
-    """Statuses that are a success; left out: 200 to 299."""
+    """Statuses that count as success. Default: 200 to 299."""
     headers: NotRequired[dict[str, str] | None]
-    """`${NAME}` in a value stands for the secret of that name, which only the process that calls knows."""
+    """Request headers. `${NAME}` in a value is replaced by the secret of that name, which only the sending process knows."""
     method: NotRequired[str | None]
-    """Left out: POST with a body, GET without."""
+    """Default: POST with a body, GET without."""
     retry_on: NotRequired[list[int] | None]
-    """Statuses that are worth another attempt, beside 408, 425, 429 and 500 to 599."""
+    """Statuses to retry, in addition to 408, 425, 429 and 500 to 599."""
     sign: NotRequired[str | None]
-    """Name of the secret that signs the call as Standard Webhooks says."""
+    """Name of the secret that signs the request (Standard Webhooks). A secret that starts with `whsec_` is decoded as
+    Base64; any other is used as raw bytes.
+    """
     timeout: NotRequired[Span | None]
     """From 1ms to 400d."""
     url: NotRequired[str | None]
-    """Where to: http or https, without a password. Always needed."""
+    """Required: an http or https URL without a password. `${NAME}` in the path or query is replaced by the secret of
+    that name, percent-encoded.
+    """
 
 
 # RFC 3339; any offset is accepted, answers are in UTC with milliseconds.
@@ -1075,10 +1130,10 @@ Instant = str
 
 
 class ItemStatus(TypedDict):
-    """What became of one item of a batch."""
+    """The result of one item in a batch."""
 
     problem: Problem | None
-    """Why it was refused; `null` when it was not."""
+    """The error if the item was rejected, otherwise `null`."""
     status: int
     """The HTTP status that the same request would have got alone."""
 
@@ -1095,13 +1150,13 @@ class KeyLimits(TypedDict):
     leased: NotRequired[int | None]
     """Slots in use now. Set by the server."""
     max_leased: NotRequired[int | None]
-    """Its slots: each lease takes one, or its `key_slots`; the rest waits. `null`: no bound."""
+    """Number of slots. Each lease uses one, or its `key_slots`; other executions wait. `null`: no limit."""
     parked: NotRequired[int | None]
     """Executions parked at `max_leased` now. Set by the server."""
     paused: NotRequired[Paused | None]
     """Who paused it, when and why; `null`: it is not paused. Set by the server."""
     rate: NotRequired[Rate | None]
-    """How many leases may be granted in a span of time; the rest waits. `null`: no bound."""
+    """Rate limit for granting leases; other executions wait. `null`: no limit."""
     ready: NotRequired[int | None]
     """Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server, in reads."""
 
@@ -1129,37 +1184,37 @@ class LastOutcome(TypedDict):
 
 
 class LeaderClock(TypedDict):
-    """What the cluster's time goes by."""
+    """The state of the cluster's clock."""
 
     ahead_ms: int
     """Milliseconds by which the leader's wall clock is ahead of the cluster's time; negative: behind."""
     confirmed: bool
-    """Time follows the leader's wall clock. `false`: nobody confirms that clock, and time goes on without it, at its
-    ordinary speed.
+    """Whether cluster time follows the leader's wall clock. If `false`, no node confirms that clock, and cluster time
+    advances at normal speed without it.
     """
     corrected_at: Instant | None
-    """When the cluster last followed a clock that was set by more than `max_clock_leap`; `null`: never."""
+    """When the cluster last accepted a clock change larger than `max_clock_leap`; `null`: never."""
     corrected_ms: int
     """The sum of all such corrections, in milliseconds; negative: set back."""
     replanning: bool
-    """Schedules and due times are still being planned anew after the last one."""
+    """Whether schedules and due times are still being recalculated after the last correction."""
 
 
 class Lease(TypedDict):
-    """A granted lease with what its worker is told."""
+    """A granted lease, with the data that the worker needs to run the execution."""
 
     attempt: int
     """Number of the attempt, from 1."""
     cause: Cause
     """Why the execution exists: its occurrence came, or somebody asked for it."""
     deadline_at: Instant | None
-    """When the first of its attempt and total time-outs ends the attempt; `null`: it has neither."""
+    """When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set."""
     due_at: Instant | None
     """When it was to run: nominal time plus jitter, or what the submission said."""
     execution_id: str
-    """Id of the execution. Every call about the lease names it, `attempt` and `fencing_token`."""
+    """Id of the execution. Send it with `attempt` and `fencing_token` in every request about this lease."""
     expires_in_ms: int
-    """Time left when the answer was made."""
+    """Time left on the lease when the response was created."""
     fencing_token: int
     """The fencing token; hand it to every system that the work touches."""
     generation: int | None
@@ -1169,11 +1224,11 @@ class Lease(TypedDict):
     labels: dict[str, str]
     """Labels of the execution."""
     lateness_ms: int
-    """From its due time to its first lease."""
+    """Time from the due time to the first lease."""
     lease_expires_at: Instant | None
-    """The same as an instant on the cluster's clock."""
+    """When the lease expires, on the cluster's clock."""
     lease_ms: int
-    """Length of the lease; each renewal gives as much again."""
+    """Duration of the lease. Each renewal restarts this duration."""
     max_attempts: int
     """Attempts that its retry policy allows in all."""
     nominal_at: Instant | None
@@ -1183,7 +1238,7 @@ class Lease(TypedDict):
     previous_error: Json
     """Error that the attempt before reported; `null`: none."""
     progress: Json
-    """Last progress that an earlier attempt reported, at most 16 KiB: a place to go on from."""
+    """The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work."""
     queue: str
     """Queue that it was claimed from."""
     schedule_id: str | None
@@ -1195,7 +1250,7 @@ class Lease(TypedDict):
 
 
 class LeaseRef(TypedDict):
-    """How a worker names a lease."""
+    """The fields that identify a lease."""
 
     attempt: int
     """Number of the attempt, from 1."""
@@ -1206,10 +1261,10 @@ class LeaseRef(TypedDict):
 
 
 class Limit(TypedDict):
-    """One bound, as served by `GET /v1/limits`."""
+    """One limit, as returned by `GET /v1/limits`."""
 
     description: str
-    """What it bounds."""
+    """What the limit applies to."""
     max: int
     """Greatest allowed value."""
     min: int | None
@@ -1221,16 +1276,16 @@ class Limit(TypedDict):
 
 
 class Limits(TypedDict):
-    """Answer of `GET /v1/limits`."""
+    """Response body of `GET /v1/limits`."""
 
     defaults: dict[str, Json]
-    """What a request means where it says nothing, by `Type.field` or `query.parameter`."""
+    """Default values of omitted fields and parameters, keyed by `Type.field` or `query.parameter`."""
     limits: list[Limit]
     """All of them, in order of their names."""
 
 
 class LinkedRecord(TypedDict):
-    """What is hashed of an audit record."""
+    """The fields of an audit record that are hashed."""
 
     action: str
     """Object and verb, such as `schedule.pause`."""
@@ -1239,14 +1294,14 @@ class LinkedRecord(TypedDict):
     at: Instant
     """When it was done, on the cluster's clock."""
     reason: str | None
-    """Why, in their words."""
+    """The reason that the user gave."""
     request_id: str | None
     """Id of the request."""
     target: str
     """Name of the object; `tenant/name` if a tenant owns it."""
 
 
-# What ended the lease that a stale call names.
+# Why the lease named in a request has ended.
 LostReason = Literal[
     "lease_expired",
     "attempt_timeout",
@@ -1284,19 +1339,19 @@ class Member(TypedDict):
     api: str
     """Base URL of its API."""
     clock_ahead_ms: int | None
-    """Milliseconds by which its wall clock is ahead of the answering node's, measured within the last seconds."""
+    """Milliseconds by which its wall clock is ahead of the responding node's, measured within the last seconds."""
     feature_level: int | None
-    """The highest feature level that its version reads, as it said within the last seconds."""
+    """The highest feature level that the node supports, as reported within the last few seconds."""
     leader: bool
-    """It leads, as far as the answering node knows."""
+    """It leads, as far as the responding node knows."""
     name: int
     """The `node_id` in its configuration."""
     node: int
-    """Its id: its `node_id`, or the number that it drew when it replaced a lost disk."""
+    """The node's id: its `node_id`, or an id generated when it replaced a lost disk."""
     peer: str
     """Host and port of its peer listener."""
     replicated_index: int | None
-    """Last index known to be on it (told by the leader only)."""
+    """Last log index known to be replicated to this node. Only the leader reports it."""
     voter: bool
     """It votes, and counts for a majority."""
 
@@ -1306,16 +1361,16 @@ Misfire = Literal["skip", "fire_latest", "fire_all"]
 
 
 class MisfirePolicy(TypedDict):
-    """The misfire policy of a schedule."""
+    """How a schedule handles occurrences that it missed, for example during an outage."""
 
     catch_up_max: NotRequired[int | None]
-    """Most executions created for one gap, 1 to 10,000. For `fire_all` only."""
+    """Maximum number of executions created for one period of missed occurrences, 1 to 10,000. For `fire_all` only."""
     catch_up_rate: NotRequired[str | None]
     """Occurrences created in a span while catching up, as `count/unit` with unit `s`, `m` or `h`. For `fire_all` only."""
     catch_up_window: NotRequired[Span | None]
     """From 0s to 365d."""
     policy: NotRequired[Misfire | None]
-    """Which occurrences of a gap run."""
+    """Which of the missed occurrences run."""
     threshold: NotRequired[Span | None]
     """From 3s to 365d."""
 
@@ -1343,16 +1398,16 @@ class Moves(TypedDict):
 
 
 class Mutation(TypedDict):
-    """One call that a worker may make. It is on record as possibly applied."""
+    """One request that a worker may send to a provider. It is recorded as possibly applied."""
 
     deadline_ms: int
-    """Give the call up so long after the report was sent."""
+    """Abandon the request this long after sending the report."""
     delete: bool
     """Delete it; otherwise create or replace it."""
     enabled: bool
     """Whether it is switched on."""
     fence: int
-    """Keep it, also after a deletion, and refuse lower ones. A repeat has the same."""
+    """A fencing value. Store it, even after a deletion, and reject lower values. A retry has the same value."""
     name: str
     """The job."""
     owner: str
@@ -1366,7 +1421,7 @@ class Mutation(TypedDict):
 
 
 class NewToken(TypedDict):
-    """A token with its secret, which is told this once."""
+    """A token with its secret. The secret is shown only once."""
 
     secret: str
     """What to send: `Authorization: Bearer …`. Nobody can read it again."""
@@ -1386,7 +1441,7 @@ class NextOccurrence(TypedDict):
 
 
 class NextOccurrences(TypedDict):
-    """Answer of `…/{schedule}/next`."""
+    """Response body of `…/{schedule}/next`."""
 
     exhausted: bool
     """The rule has none after these."""
@@ -1399,34 +1454,37 @@ class NextOccurrences(TypedDict):
 
 
 class Notify(TypedDict):
-    """What is told, and to whom. Each notice is an execution of its own with the event as payload."""
+    """Which events send a notification, and where. Each notification is a separate execution with the event as its
+    payload.
+    """
 
     at_most_every: NotRequired[Span | None]
     """From 0s to 30d."""
     http: NotRequired[HttpCall | None]
-    """Instead of `kind`: a node makes this call, with the event as its body. Left out in the basic view."""
+    """An HTTP request for a node to send with the event as its body, instead of `kind`. Omitted in the basic view."""
     kind: NotRequired[str | None]
-    """Handler that their worker must have; left out: `notice`."""
+    """The kind of the notification executions. Default: `notice`."""
     on: NotRequired[list[str] | None]
-    """`dead_lettered`, `failed` (that, or expired), `succeeded`; of a schedule also `skipped`, `paused_itself`, and
-    `not_succeeded_within:2h` with any duration. Of a brake: `brake_engaged`, `brake_released`. Left out beside
-    `http`: `failed`; of a brake `brake_engaged`.
+    """Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired) and `succeeded`. Schedules also have
+    `skipped`, `paused_itself` and `not_succeeded_within:2h` (with any duration). Circuit breakers have
+    `brake_engaged` and `brake_released`. With `http`, the default is `failed`, or `brake_engaged` for a circuit
+    breaker.
     """
     queue: NotRequired[str | None]
-    """Queue of the notices."""
+    """The queue for the notifications."""
 
 
-# What became of a nominal time.
+# Whether an occurrence created an execution or was skipped.
 OccurrenceKind = Literal["execution", "skipped"]
 
 
 class OccurrenceRecord(TypedDict):
-    """One record of a schedule's ledger: an execution, or a run of nominal times that did not run for one reason."""
+    """One record in a schedule's history: an execution, or consecutive occurrences that were skipped for the same reason."""
 
     at_least: bool
     """`count` is a lower bound."""
     blocker: str | None
-    """The open execution in the way, for `overlap`."""
+    """For `overlap`: the open execution that caused the skip."""
     cause: Cause | None
     """Why its execution was created; `triggered`: by hand."""
     count: int
@@ -1434,13 +1492,13 @@ class OccurrenceRecord(TypedDict):
     execution_id: str | None
     """Id of its execution; `null`: it did not run."""
     incarnation: int | None
-    """Which schedule of that name."""
+    """Distinguishes the schedule from an earlier schedule with the same name."""
     kind: OccurrenceKind
-    """What became of it."""
+    """Whether the record is an execution or a skip."""
     local: str | None
-    """The lost wall time, for `dst_gap`; of several, the first one."""
+    """For `dst_gap`: the first local time that did not exist."""
     local_last: str | None
-    """The last one of several lost wall times."""
+    """The last local time that did not exist, if there were several."""
     nominal_at: Instant | None
     """The nominal time, or the first one of a run of skips; `null`: triggered by hand."""
     reason: OccurrenceReason | None
@@ -1465,21 +1523,21 @@ OnConflict = Literal["reject", "return_existing", "replace", "buffer_one"]
 
 
 class OpenCounts(TypedDict):
-    """Open executions by state. They are shown for at most the first hundred; `total` is exact."""
+    """Open executions by state. The counts by state cover at most the first 100; `total` is exact."""
 
     backing_off: int
-    """Those that wait for their next attempt."""
+    """Executions that are waiting for their next attempt."""
     leased: int
-    """Those that a worker has."""
+    """Executions that a worker is running."""
     ready: int
-    """Those that may be leased now."""
+    """Executions that can be leased now."""
     total: int
     """All open executions of the schedule."""
     waiting: int
-    """Those that are due later."""
+    """Executions that are due later."""
 
 
-# A piece of bulk work, with its progress.
+# A bulk operation, with its progress.
 Operation = TypedDict("Operation", {
     "action": "OperationAction",
     "at_least": "bool",
@@ -1511,7 +1569,7 @@ Operation = TypedDict("Operation", {
 })
 
 
-# What an operation does with everything that it finds.
+# The action that a bulk operation applies to each matching object.
 OperationAction = Literal[
     "replay",
     "discard",
@@ -1526,12 +1584,12 @@ OperationAction = Literal[
 
 
 class OperationExecutions(TypedDict):
-    """What became of the executions that an operation made."""
+    """Counts of the executions that an operation created."""
 
     failed: int
-    """How many failed at it."""
+    """Number of executions whose first attempt failed."""
     made: int
-    """How many there are; `GET …/executions?operation=` lists them."""
+    """Number of executions created. `GET …/executions?operation=` lists them."""
     open: int
     """How many are not final."""
     tried: int
@@ -1539,7 +1597,7 @@ class OperationExecutions(TypedDict):
 
 
 class OperationFilter(TypedDict):
-    """Which work of the tenant is meant, by the same words as in lists. What is left out does not count."""
+    """Selects the tenant's work, with the same filters as list requests. Omitted fields match everything."""
 
     due_from: NotRequired[Instant | None]
     """Only executions that were due at or after it."""
@@ -1562,20 +1620,20 @@ class OperationFilter(TypedDict):
 
 
 class OperationObstacle(TypedDict):
-    """Why something was not done."""
+    """The reason why an operation could not process an item or cannot continue."""
 
     code: str
-    """A problem code, as the same call on one object would answer; or `executions_open`: what the operation made needs
-    workers.
+    """The problem code that the same request on one object would return, or `executions_open` if the operation is
+    waiting for workers to run its executions.
     """
     detail: str
-    """For people."""
+    """A human-readable explanation."""
 
 
-# Where an operation stands.
+# The state of an operation.
 OperationState = Literal["running", "paused", "done", "aborted"]
 
-# What becomes of an execution whose `run_if` cannot hold any more.
+# What happens to an execution whose `run_if` can no longer be met.
 Otherwise = Literal["cancel", "dead_letter"]
 
 # What to do when an occurrence arrives while an execution of its schedule is open.
@@ -1586,24 +1644,26 @@ class OverlapPolicy(TypedDict):
     """The overlap policy of a schedule."""
 
     buffer: NotRequired[int | None]
-    """Most occurrences kept for later. For `buffer` only, where it is 10 when left out."""
+    """Maximum number of occurrences kept for later. For `buffer` only, where it is 10 when left out."""
     drop: NotRequired[BufferDrop | None]
     """Which one is skipped when the buffer is full. For `buffer` only, where it is `newest` when left out."""
     max_open: NotRequired[int | None]
-    """Most open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`."""
+    """Maximum number of open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`."""
     policy: NotRequired[Overlap | None]
     """What happens to the new occurrence."""
 
 
 class Overview(TypedDict):
-    """Answer of `/v1/overview`."""
+    """Response body of `/v1/overview`."""
 
     concerns: list[Concern]
-    """The worst twenty."""
+    """The 20 most severe problems."""
     hour: Activity | None
-    """The last hour, or the time since the leader took office; `null`: the token does not reach everything."""
+    """Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or
+    queues.
+    """
     minutes: list[Activity]
-    """The same by minute, oldest first; the last one is not over."""
+    """Activity by minute, oldest first. The last minute is incomplete."""
     more: int
     """How many more were found."""
 
@@ -1613,23 +1673,23 @@ PastPolicy = Literal["run", "reject"]
 
 
 class Pause(TypedDict):
-    """Body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster."""
+    """Request body of `:pause` and `:resume` of a queue, tenant, kind, key or the cluster."""
 
     ramp: NotRequired[Span | None]
     """From 0s to 1d."""
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
     until: NotRequired[Instant | None]
     """When the pause ends by itself; not with `:resume`."""
 
 
 class PauseSchedule(TypedDict):
-    """Body of `:pause` of a schedule."""
+    """Request body of `:pause` of a schedule."""
 
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
     until: NotRequired[Instant | None]
-    """When the pause ends by itself; left out: on resume only."""
+    """When the schedule resumes automatically. If omitted, it stays paused until resumed."""
 
 
 class Paused(TypedDict):
@@ -1638,7 +1698,7 @@ class Paused(TypedDict):
     by: str
     """Who asked: a name, `anonymous`, or `schedule` when a schedule paused itself."""
     reason: NotRequired[str | None]
-    """Why, in their words."""
+    """The reason that the user gave."""
     since: Instant
     """When it was paused."""
     until: NotRequired[Instant | None]
@@ -1657,11 +1717,11 @@ class Plan(TypedDict):
     change_count: int
     """Changes in all."""
     changes: list[PlanChange]
-    """Only in the answer that creates it: the first page of its changes."""
+    """The first page of changes. Present only in the response that creates the plan."""
     children: list[ChildPlan]
-    """Of a plan with more than 1,000 changes. They share its approvals, and are applied in order."""
+    """The parts of a plan with more than 1,000 changes. They share its approvals and are applied in order."""
     collection: str
-    """Whose resources it changes."""
+    """The collection that the plan changes."""
     counts: dict[str, int]
     """Changes by action."""
     detail: str
@@ -1669,11 +1729,13 @@ class Plan(TypedDict):
     expires_at: Instant
     """It cannot be applied from then on."""
     findings: list[PolicyFinding]
-    """What policies say of it, the gravest first."""
+    """Policy findings, most severe first."""
     hold: Span
     """How long its deletions are held."""
     kept: list[str]
-    """Only in that answer: the first 1,000 resources that have no manifest and stay, being protected or not pruned."""
+    """The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off.
+    Present only in the response that creates the plan.
+    """
     plan_hash: str
     """SHA-256 of what it does."""
     plan_id: str
@@ -1681,11 +1743,15 @@ class Plan(TypedDict):
     policy_version: int
     """Version of the set of policies by which it was evaluated."""
     rejected: Attribution | None
-    """Who ended it."""
+    """Who rejected the plan."""
     source_ref: str | None
     """Where the manifests came from."""
     status: PlanStatus
-    """Where it stands, by its latest evaluation."""
+    """The plan's status at its latest evaluation."""
+    warnings: NotRequired[list[Warning]]
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+    write, and only if there are any.
+    """
 
 
 class PlanChange(TypedDict):
@@ -1702,7 +1768,7 @@ class PlanChange(TypedDict):
 
 
 class PlanDecision(TypedDict):
-    """Body of an approval, a rejection or an apply."""
+    """Request body of an approval, a rejection or an apply."""
 
     plan_hash: str
     """The whole hash of the plan that was reviewed."""
@@ -1723,7 +1789,7 @@ class PlanField(TypedDict):
     """Its place in the manifest, such as `spec.rule.cron`."""
 
 
-# Where a plan stands.
+# The status of a plan.
 PlanStatus = Literal[
     "draft",
     "empty",
@@ -1751,7 +1817,7 @@ class PlannedOccurrence(TypedDict):
 
 
 class PolicyFinding(TypedDict):
-    """What one rule says of a plan."""
+    """The result of checking a plan against one rule."""
 
     detail: str
     """What is wrong."""
@@ -1783,15 +1849,17 @@ class PolicyRules(TypedDict):
     denied_commands: NotRequired[list[str] | None]
     """Globs that none of these may match."""
     max_changes: NotRequired[int | None]
-    """Most changes of one plan."""
+    """Maximum number of changes of one plan."""
     max_deletes: NotRequired[int | None]
-    """Most deletions and releases of one plan."""
+    """Maximum number of deletions and releases of one plan."""
     max_in_flight: NotRequired[dict[str, int] | None]
-    """Most concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`."""
+    """Maximum number of concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`."""
     max_percent: NotRequired[int | None]
-    """Largest share of the collection's resources in scope that one plan updates or prunes, if there are ten or more."""
+    """Maximum percentage of the collection's resources in scope that one plan can update or prune, if there are ten or
+    more.
+    """
     max_resources: NotRequired[int | None]
-    """Most resources in scope that one collection may have."""
+    """Maximum number of resources in scope that one collection may have."""
     min_interval: NotRequired[Span | None]
     """From 1s to 3650d."""
     require: NotRequired[list[str] | None]
@@ -1825,16 +1893,16 @@ class PolicySpec(TypedDict):
     """The `spec` of a manifest of kind `Policy`."""
 
     effective_at: NotRequired[Instant | None]
-    """Until then the previous version holds; left out: it takes effect at once."""
+    """When this version takes effect; the previous version applies until then. Default: at once."""
     rules: NotRequired[PolicyRules | None]
-    """What must be true of them."""
+    """The rules that changes in scope must satisfy."""
     scope: NotRequired[PolicyScope | None]
-    """The changes that it is about; left out: all."""
+    """The changes that the policy applies to. Default: all."""
     status: NotRequired[PolicyStatus | None]
-    """Left out: `active`."""
+    """Default: `active`."""
 
 
-# Whether a policy counts.
+# Whether a policy is evaluated and enforced.
 PolicyStatus = Literal["draft", "shadow", "active", "retired"]
 
 
@@ -1846,7 +1914,7 @@ class PolicyVersion(TypedDict):
     policy_id: str
     """The `name` of its manifest."""
     rules: PolicyRules
-    """What must be true of them."""
+    """The rules that changes in scope must satisfy."""
     scope: PolicyScope
     """The changes that it is about."""
     status: PolicyStatus
@@ -1856,16 +1924,18 @@ class PolicyVersion(TypedDict):
 
 
 class Preference(TypedDict):
-    """Keeps an execution for some workers, for a time after each attempt is due. Then any worker may have it."""
+    """Reserves an execution for preferred workers for a time after each attempt is due. After that, any worker can
+    claim it.
+    """
 
     labels: NotRequired[dict[str, str]]
-    """Labels that those workers show, 1 to 32. Default: `{}`."""
+    """Labels that the preferred workers have, 1 to 32. Default: `{}`."""
     wait: NotRequired[Span | None]
     """From 1ms to 1d."""
 
 
 class Preview(TypedDict):
-    """Body of `schedules:preview`: a rule whose times are wanted."""
+    """Request body of `schedules:preview`: the rule to preview."""
 
     after: NotRequired[Instant | None]
     """Occurrences strictly later than this; default: now."""
@@ -1880,7 +1950,7 @@ class Preview(TypedDict):
 
 
 class PreviewResult(TypedDict):
-    """Answer of `schedules:preview`: when the rule would fire, and how it was read."""
+    """Response body of `schedules:preview`: when the rule would fire, and how it was read."""
 
     description: str
     """The rule in words."""
@@ -1893,7 +1963,7 @@ class PreviewResult(TypedDict):
     tzdata: str
     """Zone data release used."""
     warnings: list[Warning]
-    """What in the rule may surprise."""
+    """Warnings about behaviour of the rule that may be unexpected."""
     zone_changes: list[ZoneChange]
     """Clock changes of the zone inside the range shown; at most 20."""
 
@@ -1912,16 +1982,16 @@ class PreviewedOccurrence(TypedDict):
 
 
 class Problem(TypedDict):
-    """An error answer (`application/problem+json`)."""
+    """An error response (`application/problem+json`)."""
 
     blocker: NotRequired[str | None]
-    """The execution in the way, for `overlap` and `unique_key_held`; for `idempotency_conflict` the one that the key's
-    first request was answered with.
+    """The blocking execution, for `overlap` and `unique_key_held`. For `idempotency_conflict`, the execution that the
+    key's first request returned.
     """
     code: str
     """One of the documented codes."""
     current: NotRequired[int | None]
-    """What is in use, or what was sent, where a limit was met."""
+    """The current usage, or the value sent, when a limit was reached."""
     current_revision: NotRequired[str | None]
     """Revision of the object now, for `revision_mismatch` and `already_exists`."""
     detail: str
@@ -1929,7 +1999,7 @@ class Problem(TypedDict):
     errors: list[FieldError]
     """The places in the request that are wrong."""
     limit: NotRequired[int | None]
-    """Value of the limit that was met."""
+    """The value of the limit that was reached."""
     quota: NotRequired[str | None]
     """The quota that is used up, for `quota_exceeded`."""
     request_id: str
@@ -1952,7 +2022,7 @@ class ProviderInstance(TypedDict):
     action: str | None
     """What to do; `null`: nothing."""
     breaker: BrakeState | None
-    """The state of its brake; `null`: it has none."""
+    """The state of the provider's circuit breaker; `null` if it has none."""
     name: str
     """The `name` of its manifest."""
     paused: bool
@@ -1960,21 +2030,21 @@ class ProviderInstance(TypedDict):
     queue: str
     """Name of its queue, and of the schedule of its scans in the tenant `sys`."""
     resolved_total: int
-    """Those whose answer was lost, and whose outcome an observation told."""
+    """Number of requests whose response was lost and whose outcome was later observed."""
     resolved_total_ms: int
-    """Time from these calls to these observations, in sum."""
+    """Total time from those requests to their observations."""
     scan_error: str | None
     """Why its last scan was incomplete."""
     sent_total: int
-    """Calls that were allowed, since it was created."""
+    """Number of requests authorised since the provider was created."""
     settings: ProviderSpec
     """Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there."""
     stale: bool
     """Its last scan was incomplete, or none was complete for three scan periods."""
     throttled_total: int
-    """Those that it throttled."""
+    """Number of requests that the provider throttled."""
     type: ProviderType
-    """What it is."""
+    """The type of the provider."""
     unmanaged: int
     """Jobs without a manifest in its last complete scan."""
     watermark: Instant | None
@@ -2001,7 +2071,9 @@ class ProviderJob(TypedDict):
     problem: NotRequired[str | None]
     """Why the provider will not run it."""
     spec: NotRequired[Json]
-    """Its definition, in the form of a manifest's `spec`. In answers `null` if the token does not see payloads."""
+    """The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read
+    payloads.
+    """
 
 
 class ProviderSpec(TypedDict):
@@ -2010,13 +2082,13 @@ class ProviderSpec(TypedDict):
     """
 
     breaker: NotRequired[Brake | None]
-    """The brake of its queue; left out: one with the defaults."""
+    """The circuit breaker of the provider's queue. Default: a circuit breaker with default settings."""
     cluster: NotRequired[str | None]
     """The cluster that it is part of, for caps of policies."""
     max_in_flight: NotRequired[int | None]
-    """Most steps at once; left out: 4."""
+    """Maximum number of steps at once. Default: 4."""
     rate: NotRequired[Rate | None]
-    """How many attempts may begin in a span of time; left out: no bound."""
+    """How many attempts may begin in a span of time. Default: no limit."""
     scan_every: NotRequired[Span | None]
     """From 1s to 1d."""
     send_deadline: NotRequired[Span | None]
@@ -2026,11 +2098,11 @@ class ProviderSpec(TypedDict):
     soak: NotRequired[Span | None]
     """From 0s to 30d."""
     time_zone: NotRequired[str | None]
-    """In which it reads cron expressions; left out: UTC."""
+    """The time zone in which the provider evaluates cron expressions. Default: UTC."""
     token_ttl: NotRequired[Span | None]
     """From 0s to 30d."""
     type: ProviderType | None
-    """What it is."""
+    """The type of the provider."""
     unknown_budget: NotRequired[Span | None]
     """From 0s to 30d."""
 
@@ -2040,7 +2112,7 @@ ProviderType = Literal["worker", "http", "pg_cron", "crontab"]
 
 
 class PutTzdata(TypedDict):
-    """Body of `PUT /v1/tzdata`: a release of the IANA time zone database."""
+    """Request body of `PUT /v1/tzdata`: a release of the IANA time zone database."""
 
     release: str
     """Its name, such as `2026f`."""
@@ -2053,49 +2125,49 @@ QuarantineCause = Literal["conflict", "flapping", "unresolved", "drift"]
 
 
 class Queue(TypedDict):
-    """A named line of work, served by workers of every tenant."""
+    """A named queue of executions, which tenants share."""
 
     ageing: NotRequired[Span | None]
     """From 1s to 30d."""
     allowed_tenants: NotRequired[list[str] | None]
     """Tenants that may use it; `null`: all."""
     defaults: NotRequired[QueueDefaults | None]
-    """Settings for work that names none of its own."""
+    """Default settings for submissions and schedules in this queue."""
     max_leased: NotRequired[int | None]
-    """Most live leases; the rest waits. `null`: no bound."""
+    """Maximum number of concurrent leases; other executions wait. `null`: no limit."""
     max_leased_per_key: NotRequired[int | None]
-    """`max_leased` for each concurrency key that has none of its own. `null`: no bound."""
+    """`max_leased` for each concurrency key that has none of its own. `null`: no limit."""
     max_pending: NotRequired[int | None]
-    """Most executions that are waiting or ready; for one more, submitting is refused and an occurrence is skipped.
-    `null`: no bound.
+    """Maximum number of waiting or ready executions. At the limit, submissions are rejected and occurrences are
+    skipped. `null`: no limit.
     """
     order: NotRequired[QueueOrder | None]
     """Which ready execution is granted first."""
     queue: NotRequired[str | None]
     """Its name; must equal the one in the path."""
     rate: NotRequired[Rate | None]
-    """How many leases may be granted in a span of time; the rest waits. `null`: no bound."""
+    """Rate limit for granting leases; other executions wait. `null`: no limit."""
     retention: NotRequired[QueueRetention | None]
     """How long final executions are kept."""
     revision: NotRequired[str | None]
     """Opaque; the ETag. Checked in a request if present."""
     status: NotRequired[QueueStatus | None]
-    """What the server knows of it; ignored in a request."""
+    """Current status, set by the server and ignored in requests."""
     weights: NotRequired[dict[str, int] | None]
-    """Weights of tenants in this queue, 1 to 10,000; others have their own."""
+    """Weights of tenants in this queue, 1 to 10,000. Tenants not listed use their own weight."""
 
 
 class QueueDefaults(TypedDict):
-    """What a submission, or a schedule when it is written, gets for a field that it leaves out. What exists does not
-    change.
+    """Defaults for fields that a submission or a schedule omits. They apply at write time, so existing executions and
+    schedules do not change.
     """
 
     priority: NotRequired[int | None]
     """0 to 9; 9 goes first."""
     retry: NotRequired[RetryPolicy | None]
-    """Taken as a whole, by work without any `retry`."""
+    """Default retry policy. Used only if `retry` is omitted entirely; fields are not merged."""
     timeouts: NotRequired[Timeouts | None]
-    """Taken as a whole, by work without any `timeouts`."""
+    """Default timeouts. Used only if `timeouts` is omitted entirely; fields are not merged."""
 
 
 # What comes first inside a queue.
@@ -2103,9 +2175,9 @@ QueueOrder = Literal["fair_first", "priority_first"]
 
 
 class QueueRetention(TypedDict):
-    """How long final executions are kept at least; `null`: the cluster's default. History is dropped in whole classes,
-    so a span counts as the next of 1 h, 6 h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d and 400 d. How long an execution
-    is kept is settled when it ends: a later change, shorter or longer, does not touch what has ended already.
+    """Minimum time to keep finished executions; `null` means the cluster's default. A duration is rounded up to 1 h, 6
+    h, 1 d, 3 d, 7 d, 14 d, 30 d, 90 d, 180 d or 400 d. Retention is fixed when an execution finishes, so later
+    changes do not affect finished executions.
     """
 
     dead_lettered: NotRequired[Span | None]
@@ -2117,10 +2189,12 @@ class QueueRetention(TypedDict):
 
 
 class QueueStats(TypedDict):
-    """Answer of `…/stats`: how much waits in a queue, and for how long."""
+    """Response body of `…/stats`: the size and age of a queue's backlog."""
 
     backlog: Backlog
     """Open executions of all tenants."""
+    dead_letters: DeadLetterStats
+    """The queue's dead letter limit, and how many dead letters the server removed."""
     oldest_due_at: Instant | None
     """Due time of the ready execution that has waited longest."""
     oldest_wait_ms: int | None
@@ -2132,12 +2206,12 @@ class QueueStats(TypedDict):
 
 
 class QueueStatus(TypedDict):
-    """What the server knows of a queue."""
+    """The current status of a queue."""
 
     backlog: Backlog
     """Open executions of all tenants."""
     created_at: Instant | None
-    """When it came into being."""
+    """When the queue was created."""
     paused: Paused | None
     """Who paused it, when and why; `null`: it is not paused."""
 
@@ -2146,7 +2220,7 @@ class Rate(TypedDict):
     """A rate: `count` grants per `per`, with at most `burst` at one instant."""
 
     burst: NotRequired[int | None]
-    """Grants allowed at one instant after a rest: 1 to 1,000,000."""
+    """Maximum number of grants at once after an idle period: 1 to 1,000,000."""
     count: int
     """Grants allowed in `per`: 1 to 1,000,000."""
     per: Span
@@ -2157,7 +2231,7 @@ class ReconciliationCheckpoint(TypedDict):
     """What is known of a job at its provider."""
 
     adapter_version: str | None
-    """Who saw it."""
+    """Version of the adapter that observed the job."""
     cursor: Instant | None
     """How far scans have come: when the provider's last complete one began."""
     external_name: str
@@ -2181,25 +2255,25 @@ class ReconciliationCheckpoint(TypedDict):
 
 
 class ReleaseItem(TypedDict):
-    """One lease given back; no attempt is spent."""
+    """One lease to release. It does not count as an attempt."""
 
     attempt: int
-    """Number of the attempt, as its lease names it."""
+    """The lease's attempt number."""
     delay_ms: NotRequired[int | None]
-    """How long it rests before it may be leased again; at most 24 h."""
+    """Delay before the execution can be leased again, at most 24 h."""
     execution_id: str
-    """Id of the execution, as its lease names it."""
+    """The lease's execution id."""
     fencing_token: int
-    """Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes."""
+    """The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes."""
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB, kept with the attempt."""
+    """A human-readable reason, at most 1 KiB, stored with the attempt."""
 
 
 class ReleaseLeases(TypedDict):
-    """Body of `leases:release`: work that is given back."""
+    """Request body of `leases:release`: work that is given back."""
 
     leases: list[ReleaseItem]
-    """What is given back, at most 1,000; each has an answer of its own."""
+    """The leases to release, at most 1,000; each has its own result."""
     worker_id: str
     """Id of the worker, as in its claims."""
 
@@ -2208,11 +2282,11 @@ class RenewItem(TypedDict):
     """One lease to renew, with the progress of its work."""
 
     attempt: int
-    """Number of the attempt, as its lease names it."""
+    """The lease's attempt number."""
     execution_id: str
-    """Id of the execution, as its lease names it."""
+    """The lease's execution id."""
     fencing_token: int
-    """Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes."""
+    """The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes."""
     lease_ms: NotRequired[int | None]
     """New length, from now on: 1 s to 24 h; `null`: as before."""
     progress: NotRequired[Json]
@@ -2220,26 +2294,26 @@ class RenewItem(TypedDict):
 
 
 class RenewLeases(TypedDict):
-    """Body of `leases:renew`: the worker is still at it."""
+    """Request body of `leases:renew`, which extends leases."""
 
     leases: list[RenewItem]
-    """Leases to renew, at most 1,000; each has an answer of its own."""
+    """Leases to renew, at most 1,000; each has its own result."""
     worker_id: str
     """Id of the worker, as in its claims."""
 
 
 class Replay(TypedDict):
-    """Body of `:replay`; may be left out."""
+    """Request body of `:replay`; optional."""
 
     force: NotRequired[bool | None]
-    """Run it once more although it was replayed; else the replay that there is answers. One that ended as
-    `dependency_unmet` then waits for nothing.
+    """Replay the dead letter even if it was replayed before; without `force`, the response is the existing replay. With
+    `force`, an execution that ended as `dependency_unmet` runs without waiting for its dependencies.
     """
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
-# What an item of a report says.
+# The outcome that a report item states.
 ReportAction = Literal["complete", "fail", "release"]
 
 
@@ -2247,38 +2321,38 @@ class ReportItem(TypedDict):
     """One item of a report: `action` says which of the other fields may be there."""
 
     action: ReportAction
-    """What became of the work. Required."""
+    """The outcome of the work. Required."""
     attempt: int
-    """Number of the attempt, as its lease names it."""
+    """The lease's attempt number."""
     delay_ms: NotRequired[int | None]
-    """For `release`: how long it rests before it may be leased again; at most 24 h."""
+    """For `release`: delay before the execution can be leased again, at most 24 h."""
     error: NotRequired[WorkerError | None]
     """For `fail`: what went wrong."""
     execution_id: str
-    """Id of the execution, as its lease names it."""
+    """The lease's execution id."""
     fencing_token: int
-    """Fencing token of the lease; with one that is over, the answer is `lease_lost` and nothing changes."""
+    """The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes."""
     reason: NotRequired[str | None]
-    """For `release`: why, in words for people; at most 1 KiB."""
+    """For `release`: a human-readable reason, at most 1 KiB."""
     result: NotRequired[Json]
     """For `complete`: kept with the execution; at most 64 KiB."""
     retry_in_ms: NotRequired[int | None]
-    """For `fail`: the worker's own delay, cut to `max_backoff`."""
+    """For `fail`: a retry delay that overrides the retry policy's, limited to `max_backoff`."""
     retryable: NotRequired[bool | None]
     """For `fail`; `false`: dead-letter at once."""
 
 
 class ReportLeases(TypedDict):
-    """Body of `leases:report`: completions, failures and releases in one call."""
+    """Request body of `leases:report`: completions, failures and releases in one request."""
 
     leases: list[ReportItem]
-    """What became of the leases, at most 1,000; each has an answer of its own."""
+    """The outcomes of the leases, at most 1,000; each has its own result."""
     worker_id: str
     """Id of the worker, as in its claims."""
 
 
 class ReportResult(TypedDict):
-    """The answer to one item of renew, complete, fail, release or report."""
+    """The result of one item in a renew, complete, fail, release or report request."""
 
     attempt: int
     """Number of the attempt, from the request."""
@@ -2297,7 +2371,7 @@ class ReportResult(TypedDict):
     reason: NotRequired[LostReason | None]
     """What ended the lease. Only with `lease_lost`."""
     replayed: NotRequired[bool | None]
-    """A repeat of an accepted report. Only with `ok`."""
+    """Whether this repeats a report that was already accepted. Only with `ok`."""
     state: NotRequired[ExecutionState | None]
     """State of the execution now. Only with `ok`."""
     status: ReportStatus
@@ -2305,29 +2379,29 @@ class ReportResult(TypedDict):
 
 
 class ReportResults(TypedDict):
-    """Answer of renew, complete, fail, release and report."""
+    """Response body of renew, complete, fail, release and report requests."""
 
     drain: bool
-    """An operator wants this worker to claim no more: finish, and sign off."""
+    """An operator is draining this worker: it should stop claiming, finish its work and sign off."""
     results: list[ReportResult]
-    """One answer for each item, in request order."""
+    """One result for each item, in request order."""
     server_time: Instant | None
-    """The cluster's clock when the answer was made."""
+    """The cluster's time when the response was created."""
 
 
-# Whether a call on a lease was accepted.
+# Whether a renewal or report was accepted.
 ReportStatus = Literal["ok", "lease_lost"]
 
 
 class Reschedule(TypedDict):
-    """Body of `:reschedule`: exactly one of `due_at` and `delay`."""
+    """Request body of `:reschedule`: exactly one of `due_at` and `delay`."""
 
     delay: NotRequired[Span | None]
     """From 0s to 3650d."""
     due_at: NotRequired[Instant | None]
-    """When it may run; an instant in the past: at once."""
+    """The new due time. A time in the past makes the execution due at once."""
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
 # What an operator asks for a resource at a provider.
@@ -2335,7 +2409,7 @@ ResourceAction = Literal["reconcile", "repair", "approve", "undo", "abandon", "p
 
 
 class ResourceHealth(TypedDict):
-    """Whether a resource is as its manifest says, and what to do if not."""
+    """Whether a resource matches its manifest, and what to do if not."""
 
     action: str | None
     """What to do; `null`: nothing."""
@@ -2356,13 +2430,13 @@ class ResourceHealth(TypedDict):
     provider: str
     """Where its manifest wants it."""
     quarantine: QuarantineCause | None
-    """Why nothing is sent for it."""
+    """Why the resource is quarantined. No requests are sent for a quarantined resource."""
     resource: str
     """Kind and name, such as `Schedule/billing/close-day`."""
     spec_hash: str
     """SHA-256 of the desired state."""
     sync: SyncState
-    """All of this in a word."""
+    """The overall sync state."""
     updated: Attribution
     """Who applied that version."""
     version: int
@@ -2393,13 +2467,13 @@ class ResourceOperation(TypedDict):
     last_error: str | None
     """The provider's last error; `null` also if the token does not see payloads."""
     may_have_applied: bool
-    """A call was allowed, and no observation has told its outcome."""
+    """Whether a request was authorised and its outcome has not been observed yet."""
     missed: int
     """Of a move between two outside providers: due times after the cut that passed before the target was enabled."""
     next_at: Instant | None
-    """Its step does not begin before: the end of a hold or a soak."""
+    """The earliest start of the current step: the end of a hold or a soak period."""
     operation_id: str
-    """Never used again."""
+    """A unique id that is never reused."""
     plan_id: str
     """The plan that wrote the version."""
     policy_version: int
@@ -2413,17 +2487,17 @@ class ResourceOperation(TypedDict):
     resource_id: str
     """The id of its resource."""
     resource_version: int
-    """The version that it brings about."""
+    """The version that the operation applies."""
     source: str | None
     """The provider that a move leaves."""
     status: StepStatus
-    """Where it stands."""
+    """The operation's status."""
     step: int
     """The present one, from 1."""
     steps: list[StepKind]
     """In order."""
     undoable: bool
-    """It is a move that `undo` can turn round; everything else goes back by a rollback."""
+    """Whether this is a move that `undo` can reverse. Other operations are reverted with a rollback."""
 
 
 class ResourceSpec(TypedDict):
@@ -2436,7 +2510,7 @@ class ResourceSpec(TypedDict):
     drift: Attribution | None
     """The first forced edit of this version; `null`: there was none."""
     held_until: Instant | None
-    """It was pruned, and is deleted then."""
+    """When this pruned resource will be deleted."""
     pinned: list[str]
     """Hashes that were rolled back; `deleted` for a deletion."""
     plan_id: str
@@ -2446,7 +2520,7 @@ class ResourceSpec(TypedDict):
     resource: str
     """Kind and name, such as `Schedule/billing/close-day`."""
     resource_id: str
-    """Never used again."""
+    """A unique id that is never reused."""
     spec_hash: str
     """SHA-256 of `desired_state`."""
     tenant: str | None
@@ -2454,11 +2528,11 @@ class ResourceSpec(TypedDict):
     updated: Attribution
     """Who applied it."""
     version: int
-    """Changes by plans, from 1."""
+    """The version, from 1. It increases when a plan changes the resource."""
 
 
 class ResumeResult(TypedDict):
-    """Answer of `:resume`: what became of the times of the pause."""
+    """Response body of `:resume`: what happened to the occurrences during the pause."""
 
     caught_up: int
     """Executions created for the pause (with `dry_run`: that would be)."""
@@ -2469,14 +2543,14 @@ class ResumeResult(TypedDict):
 
 
 class ResumeSchedule(TypedDict):
-    """Body of `:resume` of a schedule."""
+    """Request body of `:resume` of a schedule."""
 
     catch_up: NotRequired[CatchUp | None]
-    """What is caught up of the pause."""
+    """Which occurrences missed during the pause to run."""
     catch_up_max: NotRequired[int | None]
-    """Most executions created for the pause, 1 to 60; for `catch_up: all`."""
+    """Maximum number of executions created for the pause, 1 to 60; for `catch_up: all`."""
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
 class RetryDelay(TypedDict):
@@ -2495,10 +2569,10 @@ class RetryDelay(TypedDict):
 
 
 class RetryNow(TypedDict):
-    """Body of `:retry_now`; may be left out."""
+    """Request body of `:retry_now`; optional."""
 
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
 class RetryPolicy(TypedDict):
@@ -2523,7 +2597,7 @@ class RetryPolicy(TypedDict):
 
 
 class RetryPreview(TypedDict):
-    """Body of `retries:preview`: a policy whose delays are wanted."""
+    """Request body of `retries:preview`: a policy whose delays are wanted."""
 
     count: NotRequired[int | None]
     """How many delays to show, 1 to 1,000."""
@@ -2532,7 +2606,7 @@ class RetryPreview(TypedDict):
 
 
 class RetryPreviewResult(TypedDict):
-    """Answer of `retries:preview`: the pause after each failed attempt."""
+    """Response body of `retries:preview`: the pause after each failed attempt."""
 
     delays: list[RetryDelay]
     """One for each failed attempt, in order; fewer than asked for when attempts run out."""
@@ -2541,33 +2615,33 @@ class RetryPreviewResult(TypedDict):
 
 
 class RevokeItem(TypedDict):
-    """One lease to take away."""
+    """One lease to revoke."""
 
     execution_id: str
     """Id of the execution."""
     fencing_token: NotRequired[int | None]
-    """Only if this is its token; `null`: whatever lease it has."""
+    """Revoke the lease only if it has this fencing token. With `null`, revoke the execution's current lease."""
     tenant: NotRequired[str | None]
     """Owner of the execution."""
 
 
 class RevokeLeases(TypedDict):
-    """Body of `leases:revoke`: an operator takes leases away. Each counts as a lease loss."""
+    """Request body of `leases:revoke`, with which an operator ends leases. Each counts as a lease loss."""
 
     leases: list[RevokeItem]
-    """Leases to take away, at most 1,000."""
+    """Leases to revoke, at most 1,000."""
     reason: NotRequired[str | None]
-    """Why: for the audit log, and kept as the error of the attempts that end."""
+    """A reason for the audit log. It is also stored as the error of the attempts that end."""
 
 
 class RevokeResult(TypedDict):
-    """Answer of `leases:revoke`: how many leases it ended."""
+    """Response body of `leases:revoke`: how many leases it ended."""
 
     revoked: int
     """Leases that were live and have ended."""
 
 
-# What a token is for. A token may have several.
+# A set of permissions. A token can have several roles.
 Role = Literal["viewer", "producer", "worker", "operator", "admin"]
 
 # Where an occurrence on an excluded date moves.
@@ -2575,7 +2649,7 @@ Roll = Literal["next", "previous"]
 
 
 class RotateToken(TypedDict):
-    """Body of `:rotate`: what becomes of the former secret."""
+    """Request body of `:rotate`."""
 
     keep_old: NotRequired[Span | None]
     """From 0s to 30d."""
@@ -2601,9 +2675,9 @@ class Rule(TypedDict):
     dst_gap: NotRequired[DstGap | None]
     """What happens to a local time that a clock change removes."""
     dst_overlap: NotRequired[DstOverlap | None]
-    """Which pass of a local time that a clock change repeats fires."""
+    """Which instance fires when a clock change makes a local time occur twice."""
     end_at: NotRequired[Instant | None]
-    """No occurrence after it (inclusive)."""
+    """The latest time of an occurrence (inclusive)."""
     every: NotRequired[Span | None]
     """From 1s to 3650d."""
     exclude_dates: NotRequired[list[str] | None]
@@ -2613,18 +2687,18 @@ class Rule(TypedDict):
     jitter: NotRequired[Span | None]
     """From 0s to 7d."""
     max_occurrences: NotRequired[int | None]
-    """Most executions that the rule creates; then the schedule is completed."""
+    """Maximum number of executions that the rule creates; then the schedule is completed."""
     roll: NotRequired[Roll | None]
     """Where an occurrence on an excluded date moves; `null`: it is skipped."""
     rrule: NotRequired[str | None]
     """RFC 5545 recurrence text, at most 8,000 bytes."""
     start_at: NotRequired[Instant | None]
-    """No occurrence before it (inclusive)."""
+    """The earliest time of an occurrence (inclusive)."""
     time_zone: NotRequired[str | None]
     """IANA name of the zone in which the rule is read, such as `Europe/Berlin`."""
 
 
-# What a rule means for a plan, the gravest first.
+# The effect of a rule on a plan, most severe first.
 RuleEffect = Literal["deny", "wait", "approval"]
 
 # How the executions in `after` must end.
@@ -2632,10 +2706,10 @@ RunIf = Literal["succeeded", "failed", "ended"]
 
 
 class ScanAnswer(TypedDict):
-    """What the server made of a scan."""
+    """The server's evaluation of a scan."""
 
     complete: bool
-    """It moved the watermark."""
+    """Whether the scan was complete and advanced the watermark."""
     suspects: int
     """Resources that look changed, and are observed one by one now."""
 
@@ -2654,8 +2728,8 @@ class ScanReport(TypedDict):
 
 
 class Schedule(TypedDict):
-    """A rule that produces executions. In a request only `rule` is required; what the server sets (`status`,
-    `incarnation`, `generation`) is ignored there, and `revision` is checked if present.
+    """A rule that creates executions. Only `rule` is required in a request. Fields that the server sets (`status`,
+    `incarnation`, `generation`) are ignored in requests, and `revision` is checked if present.
     """
 
     concurrency_key: NotRequired[str | None]
@@ -2663,21 +2737,21 @@ class Schedule(TypedDict):
     description: NotRequired[str | None]
     """Free text, at most 1 KiB."""
     generation: NotRequired[int | None]
-    """Accepted changes of the definition, from 1. Set by the server."""
+    """Version of the definition, from 1. Set by the server."""
     http: NotRequired[HttpCall | None]
-    """Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic view."""
+    """An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view."""
     incarnation: NotRequired[int | None]
-    """Tells it from an earlier schedule of the same name. Set by the server."""
+    """Distinguishes the schedule from an earlier schedule with the same name. Set by the server."""
     key_slots: NotRequired[int | None]
-    """Slots of its concurrency key that a lease takes; left out: one."""
+    """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
     """Name of the handler that a worker must have; default: the schedule's id."""
     labels: NotRequired[dict[str, str] | None]
-    """Names and values to find it and its executions by, at most 32."""
+    """Labels for filtering the schedule and its executions, at most 32."""
     misfire: NotRequired[MisfirePolicy | None]
     """What to do with occurrences that are late, after an outage for example."""
     notify: NotRequired[Notify | None]
-    """What is told of it and of its executions, and to whom; empty or left out: nothing."""
+    """Notifications about the schedule and its executions. None if empty or omitted."""
     on_completed: NotRequired[OnCompleted | None]
     """What happens when it will never fire again."""
     overlap: NotRequired[OverlapPolicy | None]
@@ -2685,107 +2759,117 @@ class Schedule(TypedDict):
     past: NotRequired[PastPolicy | None]
     """What to do with a one-time instant in the past."""
     pause_after_failures: NotRequired[int | None]
-    """Final failures in a row after which it pauses itself; `null`: never."""
+    """The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never."""
     payload: NotRequired[Json]
-    """Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls."""
+    """The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs."""
     prefers: NotRequired[Preference | None]
     """Workers that get its executions first."""
     priority: NotRequired[int | None]
     """Priority of its executions, 0 to 9; 9 goes first."""
     queue: NotRequired[str | None]
-    """Name of the queue of its executions, which comes into being when first named."""
+    """The queue for the schedule's executions. A queue is created on first use."""
     requires: NotRequired[dict[str, str] | None]
-    """Labels that a worker must show to get its executions, at most 32."""
+    """Labels that a worker must have to claim the schedule's executions, at most 32."""
     retry: NotRequired[RetryPolicy | None]
     """How often and when a failed attempt of its executions is tried again."""
     revision: NotRequired[str | None]
-    """Opaque; the ETag. In a request: only change what still has this revision."""
+    """The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+    matches.
+    """
     rule: Rule
     """When it fires: exactly one kind of rule, and how it is read."""
     schedule_id: NotRequired[str | None]
-    """Name, unique in the tenant; must equal the one in the path. Minted by `POST` when left out."""
+    """The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
+    omitted.
+    """
     status: NotRequired[ScheduleStatus | None]
-    """What the server knows of it; ignored in a request."""
+    """Current status, set by the server and ignored in requests."""
     tenant: NotRequired[str | None]
     """Owner; must equal the one in the path."""
     timeouts: NotRequired[Timeouts | None]
     """How long its executions may take."""
     view: NotRequired[View | None]
-    """`basic`: the payload was left out, so this cannot be written; read it with `?view=full`."""
+    """`basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`."""
 
 
 class ScheduleBatch(TypedDict):
-    """Body of `schedules:batch`: at most 1,000, each as a `PUT` of its own (`schedule_id` required)."""
+    """Request body of `schedules:batch`: at most 1,000 schedules, each handled like a separate `PUT`. Each needs a
+    `schedule_id`.
+    """
 
     items: list[Schedule]
     """The schedules, at most 1,000."""
 
 
 class ScheduleBatchResult(TypedDict):
-    """Answer of `schedules:batch`; each schedule has a result of its own."""
+    """Response body of `schedules:batch`; each schedule has a result of its own."""
 
     items: list[ScheduleResult]
     """One for each schedule, in request order."""
+    warnings: NotRequired[list[Warning]]
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+    write, and only if there are any.
+    """
 
 
 class ScheduleChanges(TypedDict):
-    """Settings that each schedule gets. What is left out stays as it is."""
+    """Settings to apply to each schedule. Omitted fields stay unchanged."""
 
     priority: NotRequired[int | None]
     """0 to 9; 9 goes first."""
     queue: NotRequired[str | None]
-    """Its queue; open executions that no worker has move with it."""
+    """The new queue. Open executions that are not leased move to it too."""
     retry: NotRequired[RetryPolicy | None]
-    """Replaces the whole policy: what is left out of it becomes the default."""
+    """Replaces the whole retry policy; omitted fields take their defaults."""
     timeouts: NotRequired[Timeouts | None]
     """Replaces all time-outs."""
 
 
 class ScheduleDay(TypedDict):
-    """What became of the executions of a schedule that were due on one day."""
+    """The outcomes of a schedule's executions that were due on one day."""
 
     cancelled: int
-    """Those that somebody, or the overlap policy, cancelled."""
+    """Executions that a user or the overlap policy cancelled."""
     date: str
     """The day in UTC, as `2026-03-29`."""
     failed: int
-    """Those that were dead-lettered or expired."""
+    """Executions that were dead-lettered or expired."""
     succeeded: int
-    """Those that ended well."""
+    """Executions that succeeded."""
     worst_lateness_ms: int
-    """The longest that one of them waited for its first lease."""
+    """The longest time that an execution waited for its first lease."""
 
 
 class ScheduleDays(TypedDict):
-    """Answer of `schedules/{schedule}/days`."""
+    """Response body of `schedules/{schedule}/days`."""
 
     days: list[ScheduleDay]
     """The last 35 days, oldest first; the last one is today."""
 
 
 class SchedulePatch(TypedDict):
-    """A merge patch of `Schedule`: what is left out stays as it is."""
+    """A merge patch of `Schedule`. Omitted fields stay unchanged."""
 
     concurrency_key: NotRequired[str | None]
     """Limits how many executions with the same key run together in the tenant."""
     description: NotRequired[str | None]
     """Free text, at most 1 KiB."""
     generation: NotRequired[int | None]
-    """Accepted changes of the definition, from 1. Set by the server."""
+    """Version of the definition, from 1. Set by the server."""
     http: NotRequired[HttpCall | None]
-    """Instead of `kind` and `payload`: each execution is this HTTP call, which a node makes. Left out in the basic view."""
+    """An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view."""
     incarnation: NotRequired[int | None]
-    """Tells it from an earlier schedule of the same name. Set by the server."""
+    """Distinguishes the schedule from an earlier schedule with the same name. Set by the server."""
     key_slots: NotRequired[int | None]
-    """Slots of its concurrency key that a lease takes; left out: one."""
+    """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
     """Name of the handler that a worker must have; default: the schedule's id."""
     labels: NotRequired[dict[str, str] | None]
-    """Names and values to find it and its executions by, at most 32."""
+    """Labels for filtering the schedule and its executions, at most 32."""
     misfire: NotRequired[MisfirePolicy | None]
     """What to do with occurrences that are late, after an outage for example."""
     notify: NotRequired[Notify | None]
-    """What is told of it and of its executions, and to whom; empty or left out: nothing."""
+    """Notifications about the schedule and its executions. None if empty or omitted."""
     on_completed: NotRequired[OnCompleted | None]
     """What happens when it will never fire again."""
     overlap: NotRequired[OverlapPolicy | None]
@@ -2793,54 +2877,58 @@ class SchedulePatch(TypedDict):
     past: NotRequired[PastPolicy | None]
     """What to do with a one-time instant in the past."""
     pause_after_failures: NotRequired[int | None]
-    """Final failures in a row after which it pauses itself; `null`: never."""
+    """The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never."""
     payload: NotRequired[Json]
-    """Given to the worker; at most 256 KiB. Left out in the basic view, and of HTTP calls."""
+    """The payload for the worker, at most 256 KiB. Omitted in the basic view and for HTTP jobs."""
     prefers: NotRequired[Preference | None]
     """Workers that get its executions first."""
     priority: NotRequired[int | None]
     """Priority of its executions, 0 to 9; 9 goes first."""
     queue: NotRequired[str | None]
-    """Name of the queue of its executions, which comes into being when first named."""
+    """The queue for the schedule's executions. A queue is created on first use."""
     requires: NotRequired[dict[str, str] | None]
-    """Labels that a worker must show to get its executions, at most 32."""
+    """Labels that a worker must have to claim the schedule's executions, at most 32."""
     retry: NotRequired[RetryPolicy | None]
     """How often and when a failed attempt of its executions is tried again."""
     revision: NotRequired[str | None]
-    """Opaque; the ETag. In a request: only change what still has this revision."""
+    """The schedule's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+    matches.
+    """
     rule: NotRequired[Rule]
     """When it fires: exactly one kind of rule, and how it is read. Default: `{}`."""
     schedule_id: NotRequired[str | None]
-    """Name, unique in the tenant; must equal the one in the path. Minted by `POST` when left out."""
+    """The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
+    omitted.
+    """
     status: NotRequired[ScheduleStatus | None]
-    """What the server knows of it; ignored in a request."""
+    """Current status, set by the server and ignored in requests."""
     tenant: NotRequired[str | None]
     """Owner; must equal the one in the path."""
     timeouts: NotRequired[Timeouts | None]
     """How long its executions may take."""
     view: NotRequired[View | None]
-    """`basic`: the payload was left out, so this cannot be written; read it with `?view=full`."""
+    """`basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`."""
 
 
 class ScheduleResult(TypedDict):
-    """What became of one schedule of a batch."""
+    """The result for one schedule in a batch."""
 
     outcome: str | None
-    """`created`, `updated`, `unchanged`; `null` when refused."""
+    """`created`, `updated`, `unchanged`; `null` if rejected."""
     result: ItemStatus
-    """Status and, when refused, why."""
+    """The item's HTTP status, and the error if it was rejected."""
     revision: str | None
-    """Its revision after the write; `null` when refused."""
+    """Its revision after the write; `null` if rejected."""
     schedule_id: str | None
     """Name of the schedule."""
 
 
-# Where a schedule stands.
+# The state of a schedule.
 ScheduleState = Literal["active", "paused", "completed"]
 
 
 class ScheduleStatus(TypedDict):
-    """What the server knows of a schedule."""
+    """The current status of a schedule."""
 
     completed_at: Instant | None
     """When it was completed."""
@@ -2851,7 +2939,7 @@ class ScheduleStatus(TypedDict):
     failures_in_row: int
     """Final failures since the last success."""
     last: LastOutcome | None
-    """How the execution that ended last ended."""
+    """The outcome of the most recently finished execution."""
     next: NextOccurrence | None
     """The next occurrence; `null`: none is planned."""
     open: OpenCounts
@@ -2865,35 +2953,37 @@ class ScheduleStatus(TypedDict):
     totals: Totals
     """How its executions ended, and how many nominal times were skipped, since its creation."""
     upcoming: NotRequired[list[NextOccurrence]]
-    """The next five occurrences, in the answer to a dry run only."""
+    """The next five occurrences. Present only in the response to a dry run."""
     updated_at: Instant | None
     """Last change of the definition."""
     warnings: list[Warning]
-    """What in its rule may surprise."""
+    """Warnings about behaviour of the rule that may be unexpected."""
 
 
-# What came of a call to a provider.
+# The outcome of a request to a provider.
 SendOutcome = Literal["unknown", "applied", "rejected", "throttled", "superseded"]
 
 
 class SendResult(TypedDict):
-    """What came of one call."""
+    """The outcome of one request to a provider."""
 
     detail: NotRequired[str | None]
-    """The provider's answer, or the error. The audit log gets only its hash."""
+    """The provider's response or error. The audit log stores only its hash."""
     outcome: SendOutcome
     """If in doubt, `unknown`."""
     request_id: NotRequired[str | None]
     """The provider's id of the request."""
     retry_after_ms: NotRequired[int | None]
-    """With `throttled`: the whole provider rests so long, at most an hour. Left out: only this step waits."""
+    """With `throttled`: how long to pause all requests to the provider, at most an hour. If omitted, only this step
+    waits.
+    """
 
 
 class SignedOff(TypedDict):
-    """Answer to a sign-off."""
+    """The response to a worker's sign-off."""
 
     released: int
-    """Leases given back; they spend no attempt."""
+    """Number of leases released. They do not count as attempts."""
     worker_id: str
     """Id of the worker."""
 
@@ -2907,21 +2997,21 @@ Span = str
 
 
 class SteerOperation(TypedDict):
-    """Body of `:pause`, `:resume` and `:abort` of an operation; may be left out."""
+    """Request body of `:pause`, `:resume` and `:abort` of an operation; optional."""
 
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
 class SteerResource(TypedDict):
-    """Body of `:steer` of a resource."""
+    """Request body of `:steer` of a resource."""
 
     action: ResourceAction | None
     """What to do."""
     reason: NotRequired[str | None]
     """Why, for the audit log."""
     until: NotRequired[Instant | None]
-    """When a `pause` ends; left out: in 24 h."""
+    """When a `pause` ends. Default: in 24 h."""
 
 
 class StepAnswer(TypedDict):
@@ -2962,12 +3052,12 @@ class StepReport(TypedDict):
     lease: LeaseRef
     """The lease of the step."""
     sent: NotRequired[SendResult | None]
-    """In the second report: what came of the call before this observation."""
+    """In the second report: the outcome of the request that preceded this observation."""
     worker_id: str
     """Id of the worker, as in its claims."""
 
 
-# Where an operation on a resource stands.
+# The status of an operation on a resource.
 StepStatus = Literal["queued", "blocked", "sending", "unknown", "succeeded", "failed", "cancelled"]
 
 
@@ -2987,55 +3077,65 @@ class SubmitBatchResult(TypedDict):
 
     items: list[SubmitResult]
     """One result for each submission, in request order."""
+    warnings: NotRequired[list[Warning]]
+    """Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+    write, and only if there are any.
+    """
 
 
 class SubmitExecution(TypedDict):
-    """Work submitted directly. Only `kind` or `http` is required."""
+    """A request to create an execution. Only `kind` or `http` is required."""
 
     after: NotRequired[list[str] | None]
-    """Ids of executions of the tenant that must end first. They must exist, or stand earlier in the same batch."""
+    """Ids of executions in the same tenant that must finish first. They must already exist or come earlier in the same
+    batch.
+    """
     concurrency_key: NotRequired[str | None]
     """Limits how many executions with the same key run together in the tenant."""
     delay: NotRequired[Span | None]
     """From 0s to 3650d."""
     due_at: NotRequired[Instant | None]
-    """When it may run; default: now. Not together with `delay`."""
+    """When the execution is due. Default: now. Cannot be combined with `delay`."""
     execution_id: NotRequired[str | None]
-    """Chosen id, unique in the tenant; left out: minted."""
+    """The execution's id, unique in the tenant. Generated if omitted."""
     http: NotRequired[HttpCall | None]
-    """Instead of `kind` and `payload`: an HTTP call, which a node makes."""
+    """An HTTP request for a node to send, instead of `kind` and `payload`."""
     key_slots: NotRequired[int | None]
-    """Slots of its concurrency key that a lease takes; left out: one."""
+    """Number of slots of the concurrency key that one lease uses. Default: 1."""
     kind: NotRequired[str | None]
     """Name of the handler that a worker must have; 1 to 128 characters."""
     labels: NotRequired[dict[str, str] | None]
-    """Names and values to find it by, at most 32."""
+    """Labels for filtering executions, at most 32."""
     notify: NotRequired[Notify | None]
-    """What is told of its end, and to whom."""
+    """Notifications to send when the execution finishes."""
     otherwise: NotRequired[Otherwise | None]
-    """What becomes of it if they end differently: `cancel` (if left out) or `dead_letter`."""
+    """What happens to this execution if `run_if` is not met: `cancel` (default) or `dead_letter`."""
     past: NotRequired[PastPolicy | None]
     """What to do with a `due_at` in the past."""
     payload: NotRequired[Json]
     """Given to the worker; at most 256 KiB."""
     prefers: NotRequired[Preference | None]
-    """Workers that get it first."""
+    """Workers that get the first chance to claim the execution."""
     priority: NotRequired[int | None]
     """0 to 9; 9 goes first."""
     queue: NotRequired[str | None]
-    """Name of its queue, which comes into being when first named."""
+    """Name of the queue. A queue is created on first use."""
     requires: NotRequired[dict[str, str] | None]
-    """Labels that a worker must show to get it, at most 32."""
+    """Labels that a worker must have to claim the execution, at most 32."""
     retry: NotRequired[RetryPolicy | None]
     """How often and when a failed attempt is tried again."""
     run_if: NotRequired[RunIf | None]
-    """How they must end: all `succeeded` (if left out), one at least `failed`, or all `ended` in any way."""
+    """How the executions in `after` must finish: all `succeeded` (default), at least one `failed`, or all `ended` in
+    any state.
+    """
     timeouts: NotRequired[Timeouts | None]
-    """How long it may take."""
+    """Time limits for the execution."""
     unique: NotRequired[Unique | None]
-    """At most one open with the same key."""
+    """Allows at most one open execution with the same key."""
     view: NotRequired[View | None]
-    """`basic`: the payload was left out of what this was made from, so it is refused; read that with `?view=full`."""
+    """A request with `basic` here is rejected, because it was copied from a response without the payload. Read with
+    `?view=full` instead.
+    """
 
 
 class SubmitResult(TypedDict):
@@ -3050,12 +3150,12 @@ class SubmitResult(TypedDict):
     outcome: str | None
     """`created`, `existing` or `replaced`; `null` if the item was rejected."""
     replayed: NotRequired[bool | None]
-    """Present and `true` if this is the stored result of an earlier request with the same idempotency key."""
+    """Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result."""
     result: ItemStatus
     """The HTTP status that the item would have received alone, and the error if it was rejected."""
 
 
-# Whether a resource is as its manifest says.
+# Whether a resource matches its manifest.
 SyncState = Literal[
     "in_sync",
     "pending",
@@ -3074,23 +3174,25 @@ class Tenant(TypedDict):
     """An isolation and quota boundary."""
 
     max_leased: NotRequired[int | None]
-    """Most live leases; the rest waits. `null`: no bound."""
+    """Maximum number of concurrent leases; other executions wait. `null`: no limit."""
     open_executions_max: NotRequired[int | None]
-    """Most open executions; for one more, submitting is refused and an occurrence is skipped. `null`: no bound."""
+    """Maximum number of open executions. At the limit, submissions are rejected and occurrences are skipped. `null`: no
+    limit.
+    """
     rate: NotRequired[Rate | None]
-    """How many leases may be granted in a span of time; the rest waits. `null`: no bound."""
+    """Rate limit for granting leases; other executions wait. `null`: no limit."""
     retention: NotRequired[QueueRetention | None]
-    """How long its final executions are kept where their queue does not say."""
+    """How long to keep the tenant's finished executions if their queue sets no retention."""
     revision: NotRequired[str | None]
     """Opaque; the ETag. Checked in a request if present."""
     schedules_max: NotRequired[int | None]
-    """Most schedules; one more is refused. `null`: no bound."""
+    """Maximum number of schedules; creating more is rejected. `null`: no limit."""
     status: NotRequired[TenantStatus | None]
-    """What the server knows of it; ignored in a request."""
+    """Current status, set by the server and ignored in requests."""
     tenant: NotRequired[str | None]
     """Its name; must equal the one in the path."""
     weight: NotRequired[int | None]
-    """Its share of the leases in a queue, against the weights of others: 1 to 10,000."""
+    """The tenant's share of a queue's leases, relative to other tenants' weights: 1 to 10,000."""
 
 
 class TenantStats(TypedDict):
@@ -3105,10 +3207,10 @@ class TenantStats(TypedDict):
 
 
 class TenantStatus(TypedDict):
-    """What the server knows of a tenant."""
+    """The current status of a tenant."""
 
     created_at: Instant | None
-    """When it came into being."""
+    """When the tenant was created."""
     deletion: str | None
     """The operation that is deleting it; `null`: none is."""
     paused: Paused | None
@@ -3116,20 +3218,20 @@ class TenantStatus(TypedDict):
 
 
 class TenantUsage(TypedDict):
-    """What a tenant uses, beside its quotas."""
+    """A tenant's usage and quotas."""
 
     leased: int
     """Live leases of its executions."""
     max_leased: int | None
-    """Most live leases that it may have; `null`: no bound."""
+    """Maximum number of live leases that it may have; `null`: no limit."""
     open_executions: int
     """Its executions that are not final."""
     open_executions_max: int | None
-    """Most open executions that it may have; `null`: no bound."""
+    """Maximum number of open executions that it may have; `null`: no limit."""
     schedules: int
     """Schedules, completed ones too."""
     schedules_max: int | None
-    """Most schedules that it may have; `null`: no bound."""
+    """Maximum number of schedules that it may have; `null`: no limit."""
     tenant: str
     """Name of the tenant."""
 
@@ -3138,7 +3240,7 @@ class TestPolicy(TypedDict):
     """Asks what a policy would have said of the latest plans."""
 
     last: NotRequired[int | None]
-    """How many plans; left out: 20."""
+    """How many plans. Default: 20."""
     spec: NotRequired[PolicySpec]
     """It is taken as active, whatever its status. Default: `{}`."""
 
@@ -3147,46 +3249,48 @@ class TestedPlan(TypedDict):
     """What a policy would have said of one plan."""
 
     collection: str
-    """Whose resources it changes."""
+    """The collection that the plan changes."""
     findings: list[PolicyFinding]
-    """The gravest first; none: it would have passed."""
+    """Findings, most severe first. Empty if the plan would have passed."""
     plan_id: str
-    """Which."""
+    """Id of the plan."""
 
 
 class TestedPlans(TypedDict):
-    """Answer of a test of a policy."""
+    """Response body of a test of a policy."""
 
     plans: list[TestedPlan]
     """Newest first."""
 
 
 class Throttle(TypedDict):
-    """Limits that hold beside all others, for a time or until they are lifted. `{}` lifts them, and ends a ramp."""
+    """Temporary limits that apply in addition to all others, until they expire or are removed. `{}` removes them and
+    ends any ramp.
+    """
 
     max_leased: NotRequired[int | None]
-    """Most live leases (of a key: slots); not for a kind. `null`: no bound."""
+    """Maximum number of concurrent leases (slots, for a key). Not available for a kind. `null`: no limit."""
     rate: NotRequired[Rate | None]
-    """How many leases may be granted in a span of time. `null`: no bound."""
+    """How many leases may be granted in a span of time. `null`: no limit."""
     status: NotRequired[ThrottleStatus | None]
-    """What the server knows of it; ignored in a request."""
+    """Current status, set by the server and ignored in requests."""
     until: NotRequired[Instant | None]
-    """When both end by themselves; `null`: never."""
+    """When the throttle expires; `null`: never."""
 
 
 class ThrottleStatus(TypedDict):
-    """What the server knows of a throttle."""
+    """The current status of a throttle."""
 
     name: str
-    """Which one; of a key `tenant/key`."""
+    """Name of the object; `tenant/key` for a concurrency key."""
     ramp_ends_at: Instant | None
     """When the ramp after a pause is over; `null`: there is none."""
     scope: str
-    """What it holds: `cluster`, `tenant`, `queue`, `kind` or `key`."""
+    """What is throttled: `cluster`, `tenant`, `queue`, `kind` or `key`."""
 
 
 class Timeouts(TypedDict):
-    """Bounds on how long an execution may take; the first one reached decides. `null`: no bound."""
+    """Time limits for an execution. The first one reached applies. `null`: no limit."""
 
     attempt: NotRequired[Span | None]
     """From 1ms to 400d."""
@@ -3197,7 +3301,7 @@ class Timeouts(TypedDict):
 
 
 class Token(TypedDict):
-    """A token as it is shown: never its secret."""
+    """An API token, without its secret."""
 
     created_at: Instant | None
     """When it was created."""
@@ -3206,17 +3310,17 @@ class Token(TypedDict):
     last_used_at: Instant | None
     """When it was used last, to the hour; `null`: not yet."""
     parent: str | None
-    """The token that minted it, and ends it."""
+    """The token that this one was derived from. This token ends when its parent does."""
     payloads: bool
-    """It shows payloads, results, progress and errors."""
+    """Whether the token can read payloads, results, progress and errors."""
     queues: list[str] | None
-    """Queues that it reaches, in the same way; `null`: all."""
+    """Queues that the token can access, in the same format as `tenants`; `null` means all."""
     roles: list[Role]
-    """What it is for."""
+    """The token's roles."""
     tenants: list[str] | None
-    """Tenants that it reaches, by name, or by prefix with `*` at the end; `null`: all."""
+    """Tenants that the token can access, by name or by a prefix ending in `*`; `null` means all."""
     token: str
-    """Its name; the audit log knows its holder by it."""
+    """The token's name, which identifies its holder in the audit log."""
 
 
 class Totals(TypedDict):
@@ -3235,48 +3339,48 @@ class Totals(TypedDict):
 
 
 class TransferLeadership(TypedDict):
-    """Body of `:transfer-leadership`: which node shall lead."""
+    """Request body of `:transfer-leadership`: which node shall lead."""
 
     to: NotRequired[int | None]
     """Id of the voter that shall lead; `null`: the most advanced one."""
 
 
 class Transferred(TypedDict):
-    """Answer of `:transfer-leadership`: who leads now."""
+    """Response body of `:transfer-leadership`: who leads now."""
 
     leader: int | None
-    """Who leads, as far as the answering node knows."""
+    """Who leads, as far as the responding node knows."""
     transferred: bool
     """Another node leads now."""
 
 
 class TriggerResult(TypedDict):
-    """Answer of `:trigger`: the execution that it created."""
+    """Response body of `:trigger`: the execution that it created."""
 
     execution_id: str | None
     """The new execution; `null` in a dry run."""
 
 
 class TriggerSchedule(TypedDict):
-    """Body of `:trigger`; may be left out."""
+    """Request body of `:trigger`; optional."""
 
     overlap: NotRequired[Overlap | None]
-    """Instead of the schedule's overlap policy."""
+    """Overrides the schedule's overlap policy for this execution."""
     payload: NotRequired[Json]
-    """Instead of the schedule's payload; left out: the schedule's own."""
+    """Overrides the schedule's payload for this execution."""
     reason: NotRequired[str | None]
-    """Why, in words for people; at most 1 KiB."""
+    """An optional human-readable reason, at most 1 KiB."""
 
 
 class Tzdata(TypedDict):
     """The zone data that the cluster plans with."""
 
     activated_at: Instant | None
-    """`null`: none was ever activated, so it is the release in the binary."""
+    """When the release was activated; `null` if the cluster still uses the release built into the binary."""
     bundled: str
-    """The release in the binary of the node that answers."""
+    """The release built into the responding node's binary."""
     moves: Moves | None
-    """In a dry run: what the change would move."""
+    """In a dry run: the schedules whose times would change."""
     release: str
     """Name of the active release."""
     replanning: bool
@@ -3291,7 +3395,7 @@ class Unique(TypedDict):
     key: str
     """Any text of 1 to 256 bytes."""
     on_conflict: NotRequired[OnConflict | None]
-    """What to do when an open execution holds it."""
+    """What to do if an open execution already has this key."""
 
 
 class Upcoming(TypedDict):
@@ -3308,13 +3412,13 @@ class Upcoming(TypedDict):
 
 
 class UpcomingOccurrences(TypedDict):
-    """Answer of `/v1/upcoming`: what comes next."""
+    """Response body of `/v1/upcoming`: what comes next."""
 
     occurrences: list[Upcoming]
     """By due time, earliest first; one for each schedule."""
 
 
-# How much of an object is shown. What is whole carries no mark.
+# How much of an object a response includes. Complete objects have no `view` field.
 View = Literal["basic", "full"]
 
 
@@ -3322,17 +3426,17 @@ class WaitingWork(TypedDict):
     """Work that waits, with what it waits for."""
 
     at_least: bool
-    """There may be more of them: only the head of the line was looked at."""
+    """Whether `count` is a lower bound, because only the front of the queue was examined."""
     concurrency_key: str | None
     """Concurrency key that it has."""
     count: int
-    """How many executions are meant."""
+    """Number of executions in this entry."""
     execution_id: str | None
     """Its id, for one execution."""
     kind: str | None
     """Name of the handler that it needs."""
     requires: dict[str, str]
-    """Labels that a worker must show to get it."""
+    """Labels that a worker must have to claim the execution."""
     since: Instant | None
     """Since when the first of them has been ready."""
     state: str | None
@@ -3344,19 +3448,19 @@ class WaitingWork(TypedDict):
 
 
 class Warning(TypedDict):
-    """Something in a rule that may surprise."""
+    """A warning about behaviour of a rule that may be unexpected."""
 
     code: str
-    """What it is about, in snake_case."""
+    """The type of the warning, in snake_case."""
     detail: str
-    """What it means, for people."""
+    """A human-readable explanation."""
 
 
 class Worker(TypedDict):
-    """A worker seen since the present leader took office."""
+    """A worker seen since the current leader was elected."""
 
     draining: bool
-    """It was told to claim no more."""
+    """Whether the worker was asked to stop claiming."""
     first_seen_at: Instant | None
     """When it first called this leader."""
     kinds: list[str] | None
@@ -3368,7 +3472,7 @@ class Worker(TypedDict):
     leased: int
     """Live leases it holds."""
     polling: int
-    """Its claims that wait for work now."""
+    """Number of the worker's claims that are waiting for work."""
     queues: list[str]
     """Queues of its last claim; `*`: every queue."""
     worker_id: str
@@ -3376,12 +3480,12 @@ class Worker(TypedDict):
 
 
 class WorkerError(TypedDict):
-    """A worker's error. Its text is cut to 16 KiB and marked."""
+    """An error reported by a worker. Text over 16 KiB is truncated and marked as such."""
 
     details: NotRequired[Json]
-    """Anything more, as JSON."""
+    """Further details, as JSON."""
     message: NotRequired[str | None]
-    """What went wrong, for people."""
+    """A human-readable error message."""
     type: NotRequired[str | None]
     """What kind of error, at most 128 bytes; compared with `retry.non_retryable`."""
 
@@ -3589,7 +3693,7 @@ class Calls:
         since: str | None = None,
         until: str | None = None,
     ) -> AuditRecordPage:
-        """Lists what people changed, newest first; records are kept for 90 days."""
+        """Lists audit records, newest first. Records are kept for 90 days."""
         return self.call(
             "GET",
             "/v1/audit",
@@ -3614,7 +3718,7 @@ class Calls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> AuditLinkPage:
-        """The hash chain with its records, oldest link first, checked by the answering node."""
+        """Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it."""
         return self.call(
             "GET",
             "/v1/audit/chain",
@@ -3629,7 +3733,7 @@ class Calls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> BrakePage:
-        """Lists the brakes that are not off."""
+        """Lists the circuit breakers that are not off."""
         return self.call(
             "GET",
             "/v1/brakes",
@@ -3642,11 +3746,11 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Cluster:
-        """The cluster as the answering node sees it."""
+        """Shows the cluster's status as the responding node sees it."""
         return self.call("GET", "/v1/cluster", query={"consistency": consistency, "min_index": min_index})
 
     def add_member(self, body: AddMember, *, dry_run: bool | None = None) -> Member:
-        """Lets an empty node join; answers when it votes."""
+        """Adds an empty node to the cluster, and responds when it has become a voter."""
         return self.call("POST", "/v1/cluster/members", body, query={"dry_run": dry_run})
 
     def remove_member(self, node: str, *, dry_run: bool | None = None) -> None:
@@ -3659,7 +3763,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return self.call("GET", "/v1/cluster/throttle", query={"consistency": consistency, "min_index": min_index})
 
     def put_cluster_throttle(
@@ -3670,7 +3774,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return self.call(
             "PUT",
             "/v1/cluster/throttle",
@@ -3680,7 +3784,7 @@ class Calls:
         )
 
     def accept_clock(self, *, dry_run: bool | None = None) -> LeaderClock:
-        """Vouches for the leader's wall clock as it is now; answers when time follows it."""
+        """Accepts the leader's current wall clock, and responds when cluster time follows it."""
         return self.call("POST", "/v1/cluster:accept-clock", query={"dry_run": dry_run})
 
     def pause_cluster(
@@ -3691,7 +3795,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Cluster:
-        """Nothing fires or is granted until resumed."""
+        """Pauses the cluster: no schedule fires and no lease is granted until it is resumed."""
         return self.call(
             "POST",
             "/v1/cluster:pause",
@@ -3708,7 +3812,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Cluster:
-        """Fires and grants again."""
+        """Resumes firing schedules and granting leases."""
         return self.call(
             "POST",
             "/v1/cluster:resume",
@@ -3718,7 +3822,7 @@ class Calls:
         )
 
     def take_snapshot(self, *, dry_run: bool | None = None) -> None:
-        """Takes a snapshot on the answering node and purges its log."""
+        """Takes a snapshot on the responding node and purges its log."""
         return self.call("POST", "/v1/cluster:snapshot", query={"dry_run": dry_run})
 
     def transfer_leadership(
@@ -3731,8 +3835,8 @@ class Calls:
         return self.call("POST", "/v1/cluster:transfer-leadership", body, query={"dry_run": dry_run})
 
     def advance_clock(self, body: AdvanceClock, *, dry_run: bool | None = None) -> ClockNow:
-        """Moves the clock of `serve --dev --clock manual`, and answers when what became due has been decided (or after
-        10 s; with `until_idle` after 50 s).
+        """Advances the clock of `serve --dev --clock manual`. Responds when everything that became due has been
+        processed, or after 10 s (50 s with `until_idle`).
         """
         return self.call("POST", "/v1/dev/clock:advance", body, query={"dry_run": dry_run})
 
@@ -3837,7 +3941,7 @@ class Calls:
         tenant: str | None = None,
         queue: str | None = None,
     ) -> Forecast:
-        """Occurrences by minute; estimated from a sample when there are many schedules."""
+        """Forecasts occurrences per minute. With many schedules, the result is estimated from a sample."""
         return self.call(
             "GET",
             "/v1/forecast",
@@ -3873,7 +3977,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Brake:
-        """Reads its brake; without one the mode is `off`."""
+        """Reads the circuit breaker. If none is set, the mode is `off`."""
         return self.call(
             "GET",
             f"/v1/kinds/{_part(kind)}/brake",
@@ -3889,7 +3993,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
-        """Sets its brake; mode `off` removes it."""
+        """Sets the circuit breaker; mode `off` removes it."""
         return self.call(
             "PUT",
             f"/v1/kinds/{_part(kind)}/brake",
@@ -3905,7 +4009,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return self.call(
             "GET",
             f"/v1/kinds/{_part(kind)}/throttle",
@@ -3921,7 +4025,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return self.call(
             "PUT",
             f"/v1/kinds/{_part(kind)}/throttle",
@@ -3939,7 +4043,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> KindPause:
-        """Grants nothing of it, in any queue and of any tenant, until resumed."""
+        """Pauses a kind: none of its executions is leased, in any queue or tenant, until it is resumed."""
         return self.call(
             "POST",
             f"/v1/kinds/{_part(kind)}:pause",
@@ -3967,7 +4071,7 @@ class Calls:
         )
 
     def claim(self, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
-        """Asks for work of several queues, in order of preference."""
+        """Claims work from several queues, in order of preference."""
         return self.call("POST", "/v1/leases:claim", body, query={"dry_run": dry_run})
 
     def complete_leases(self, body: CompleteLeases, *, dry_run: bool | None = None) -> ReportResults:
@@ -3979,7 +4083,7 @@ class Calls:
         return self.call("POST", "/v1/leases:fail", body, query={"dry_run": dry_run})
 
     def release_leases(self, body: ReleaseLeases, *, dry_run: bool | None = None) -> ReportResults:
-        """Gives leases back; no attempt is spent."""
+        """Releases leases without using an attempt."""
         return self.call("POST", "/v1/leases:release", body, query={"dry_run": dry_run})
 
     def renew_leases(self, body: RenewLeases, *, dry_run: bool | None = None) -> ReportResults:
@@ -3997,11 +4101,11 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> RevokeResult:
-        """Takes leases away at an operator's request; each counts as a lease loss."""
+        """Revokes leases at an operator's request; each counts as a lease loss."""
         return self.call("POST", "/v1/leases:revoke", body, query={"dry_run": dry_run, "reason": reason})
 
     def get_limits(self) -> Limits:
-        """Every bound and default of this contract."""
+        """Lists all limits and defaults of the API."""
         return self.call("GET", "/v1/limits")
 
     def list_operations(
@@ -4013,7 +4117,7 @@ class Calls:
         cursor: str | None = None,
         tenant: str | None = None,
     ) -> OperationPage:
-        """Lists operations, newest first; ended ones for 30 days."""
+        """Lists operations, newest first. Finished operations are kept for 30 days."""
         return self.call(
             "GET",
             "/v1/operations",
@@ -4034,7 +4138,9 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Does one thing to everything that matches now: replays, discards, cancels, pauses, resumes, updates or deletes."""
+        """Starts a bulk operation that replays, discards, cancels, pauses, resumes, updates or deletes everything that
+        currently matches.
+        """
         return self.call(
             "POST",
             "/v1/operations",
@@ -4066,7 +4172,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Ends it; what was done stays done."""
+        """Aborts an operation. Changes already made are not undone."""
         return self.call(
             "POST",
             f"/v1/operations/{_part(operation)}:abort",
@@ -4084,7 +4190,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Stops it until it is resumed."""
+        """Pauses an operation until it is resumed."""
         return self.call(
             "POST",
             f"/v1/operations/{_part(operation)}:pause",
@@ -4102,7 +4208,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Lets it go on where it stopped, with new canaries if it has any."""
+        """Resumes an operation where it stopped, with new canaries if it uses them."""
         return self.call(
             "POST",
             f"/v1/operations/{_part(operation)}:resume",
@@ -4112,7 +4218,7 @@ class Calls:
         )
 
     def get_overview(self) -> Overview:
-        """What needs somebody, the worst first; load and lateness of the last hour."""
+        """Shows problems that need attention, most severe first, and the load and lateness of the last hour."""
         return self.call("GET", "/v1/overview")
 
     def list_plans(
@@ -4138,7 +4244,7 @@ class Calls:
         )
 
     def create_plan(self, body: CreatePlan, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
-        """Computes the changes from a collection to its manifests, and what policies say of them."""
+        """Plans the changes that make a collection match its manifests, and checks them against policies."""
         return self.call("POST", "/v1/plans", body, query={"dry_run": dry_run, "reason": reason})
 
     def get_plan(
@@ -4175,7 +4281,7 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> Plan:
-        """Applies changes for up to five seconds; call it again while the status is `applying`."""
+        """Applies changes for up to five seconds. Repeat the request while the status is `applying`."""
         return self.call("POST", f"/v1/plans/{_part(plan)}:apply", body, query={"dry_run": dry_run, "reason": reason})
 
     def approve_plan(
@@ -4197,11 +4303,11 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> Plan:
-        """Ends a plan; what is applied of it stays."""
+        """Rejects a plan. Changes already applied are not undone."""
         return self.call("POST", f"/v1/plans/{_part(plan)}:reject", body, query={"dry_run": dry_run, "reason": reason})
 
     def create_rollback(self, body: CreateRollback, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
-        """Makes a plan that goes back to earlier versions, and pins those that it replaces."""
+        """Creates a plan that restores earlier versions and pins the versions that it replaces."""
         return self.call("POST", "/v1/plans:rollback", body, query={"dry_run": dry_run, "reason": reason})
 
     def list_policies(
@@ -4226,7 +4332,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> TestedPlans:
-        """Says what a policy would have said of the latest plans; stores nothing."""
+        """Tests a policy against the latest plans, without storing anything."""
         return self.call("POST", "/v1/policies:test", body, query={"consistency": consistency, "min_index": min_index})
 
     def list_providers(
@@ -4285,7 +4391,7 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
-        """Deletes a queue that holds no open execution and that no schedule names."""
+        """Deletes a queue that has no open executions and that no schedule uses."""
         return self.call(
             "DELETE",
             f"/v1/queues/{_part(queue)}",
@@ -4335,7 +4441,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Brake:
-        """Reads its brake; without one the mode is `off`."""
+        """Reads the circuit breaker. If none is set, the mode is `off`."""
         return self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/brake",
@@ -4351,7 +4457,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
-        """Sets its brake; mode `off` removes it."""
+        """Sets the circuit breaker; mode `off` removes it."""
         return self.call(
             "PUT",
             f"/v1/queues/{_part(queue)}/brake",
@@ -4360,12 +4466,30 @@ class Calls:
             headers={"Idempotency-Key": idempotency_key},
         )
 
+    def put_dead_letter_limit(
+        self,
+        queue: str,
+        body: DeadLetterLimit,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> DeadLetterLimit:
+        """Limits the number of dead letters in a queue; `{}` removes the limit. The queue's stats show it."""
+        return self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/dead-letter-limit",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def claim_from_queue(self, queue: str, body: Claim, *, dry_run: bool | None = None) -> ClaimResult:
-        """Asks for work of one queue, waiting for it if need be."""
+        """Claims work from one queue, waiting for it if necessary."""
         return self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body, query={"dry_run": dry_run})
 
     def report_scan(self, queue: str, body: ScanReport, *, dry_run: bool | None = None) -> ScanAnswer:
-        """For the worker of a provider: reports all its jobs."""
+        """Used by a provider's worker to report all of the provider's jobs."""
         return self.call("POST", f"/v1/queues/{_part(queue)}/scans:report", body, query={"dry_run": dry_run})
 
     def queue_stats(
@@ -4375,7 +4499,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> QueueStats:
-        """Depth by state and tenant, and the oldest due time."""
+        """Shows a queue's depth by state and tenant, and its oldest due time."""
         return self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/stats",
@@ -4383,7 +4507,7 @@ class Calls:
         )
 
     def report_step(self, queue: str, body: StepReport, *, dry_run: bool | None = None) -> StepAnswer:
-        """For the worker of a provider: reports an observation, and asks whether to send."""
+        """Used by a provider's worker to report an observation and ask whether to send a change."""
         return self.call("POST", f"/v1/queues/{_part(queue)}/steps:report", body, query={"dry_run": dry_run})
 
     def get_queue_throttle(
@@ -4393,7 +4517,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return self.call(
             "GET",
             f"/v1/queues/{_part(queue)}/throttle",
@@ -4409,7 +4533,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return self.call(
             "PUT",
             f"/v1/queues/{_part(queue)}/throttle",
@@ -4419,7 +4543,7 @@ class Calls:
         )
 
     def explain_queue(self, queue: str) -> Explanation:
-        """What the ready work of a queue waits for, by what it needs."""
+        """Explains what a queue's ready executions are waiting for, grouped by their requirements."""
         return self.call("GET", f"/v1/queues/{_part(queue)}:explain")
 
     def pause_queue(
@@ -4431,7 +4555,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Queue:
-        """Grants nothing from it until resumed."""
+        """Pauses a queue: none of its executions is leased until it is resumed."""
         return self.call(
             "POST",
             f"/v1/queues/{_part(queue)}:pause",
@@ -4449,7 +4573,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Queue:
-        """Grants from it again."""
+        """Resumes a paused queue."""
         return self.call(
             "POST",
             f"/v1/queues/{_part(queue)}:resume",
@@ -4467,7 +4591,7 @@ class Calls:
         cursor: str | None = None,
         collection: str | None = None,
     ) -> ResourceSpecPage:
-        """Lists what manifests manage, by kind and name."""
+        """Lists the resources that manifests manage, by kind and name."""
         return self.call(
             "GET",
             "/v1/resources",
@@ -4501,7 +4625,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> ResourceHealth:
-        """Says whether a resource is as its manifest says."""
+        """Shows whether a resource matches its manifest."""
         return self.call(
             "GET",
             f"/v1/resources/{_part(resource)}/health",
@@ -4525,7 +4649,7 @@ class Calls:
         )
 
     def accept_drift(self, resource: str, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
-        """Makes a plan by which the job as it is at its provider becomes the desired state."""
+        """Creates a plan that makes the job's current state at its provider the desired state."""
         return self.call(
             "POST",
             f"/v1/resources/{_part(resource)}:accept",
@@ -4551,11 +4675,11 @@ class Calls:
         )
 
     def preview_retries(self, body: RetryPreview) -> RetryPreviewResult:
-        """Delays of a retry policy."""
+        """Previews the delays of a retry policy."""
         return self.call("POST", "/v1/retries:preview", body)
 
     def preview_schedule(self, body: Preview) -> PreviewResult:
-        """Times of a rule that is not stored."""
+        """Previews a rule without storing it."""
         return self.call("POST", "/v1/schedules:preview", body)
 
     def list_tenants(
@@ -4583,7 +4707,9 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Operation:
-        """Pauses and closes a tenant now, and removes all that it has after a hold. Abort the operation to keep it."""
+        """Pauses and closes a tenant now, and deletes all its data after a hold period. Abort the operation to keep the
+        tenant.
+        """
         return self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}",
@@ -4653,7 +4779,7 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
-        """Deletes a calendar that no schedule names."""
+        """Deletes a calendar that no schedule uses."""
         return self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
@@ -4709,7 +4835,7 @@ class Calls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> CalendarPage:
-        """Its last ten definitions, newest first."""
+        """Lists a calendar's last ten definitions, newest first."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}/generations",
@@ -4768,7 +4894,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> DeadLetterGroups:
-        """Counts dead letters by what went wrong: how many failed alike, and since when."""
+        """Groups dead letters by error, with each group's count and earliest failure."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/dead-letters/groups",
@@ -4802,7 +4928,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> DeadLetterResults:
-        """Runs dead letters again: up to 1,000 by id, or all that match."""
+        """Replays dead letters: up to 1,000 by id, or all that match a filter."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/dead-letters:replay",
@@ -4865,6 +4991,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        keep_latest: bool | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> Execution:
@@ -4873,7 +5000,7 @@ class Calls:
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "keep_latest": keep_latest},
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
 
@@ -4922,7 +5049,7 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> CancelResult:
-        """Asks for the end of an execution."""
+        """Cancels an execution, or asks its worker to stop."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:cancel",
@@ -4932,7 +5059,7 @@ class Calls:
         )
 
     def explain_execution(self, tenant: str, execution: str) -> Explanation:
-        """What an execution waits for: every gate on its way, who shut it, since when, and when it opens."""
+        """Explains what an execution is waiting for: each gate, who closed it and when, and when it opens."""
         return self.call("GET", f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:explain")
 
     def replay_execution(
@@ -4985,7 +5112,7 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Execution:
-        """Ends a backoff or delay early; one that may run already, or does, stays as it is."""
+        """Ends a backoff or delay early. An execution that is already ready or running is unchanged."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:retry_now",
@@ -5001,6 +5128,7 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        keep_latest: bool | None = None,
         idempotency_key: str | None = None,
         prefer: str | None = None,
     ) -> SubmitBatchResult:
@@ -5009,7 +5137,7 @@ class Calls:
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions:batch",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "keep_latest": keep_latest},
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
         )
 
@@ -5071,7 +5199,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Brake:
-        """Reads its brake; without one the mode is `off`."""
+        """Reads the circuit breaker. If none is set, the mode is `off`."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
@@ -5088,7 +5216,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Brake:
-        """Sets its brake; mode `off` removes it."""
+        """Sets the circuit breaker; mode `off` removes it."""
         return self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/brake",
@@ -5105,7 +5233,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
@@ -5122,7 +5250,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}/throttle",
@@ -5141,7 +5269,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> KeyLimits:
-        """Grants nothing of it, in any queue, until resumed."""
+        """Pauses a concurrency key: none of its executions is leased, in any queue, until it is resumed."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:pause",
@@ -5181,6 +5309,7 @@ class Calls:
         state: str | None = None,
         calendar: str | None = None,
         prefix: str | None = None,
+        contains: str | None = None,
         queue: str | None = None,
         kind: str | None = None,
         label: str | None = None,
@@ -5199,6 +5328,7 @@ class Calls:
                 "state": state,
                 "calendar": calendar,
                 "prefix": prefix,
+                "contains": contains,
                 "queue": queue,
                 "kind": kind,
                 "label": label,
@@ -5215,7 +5345,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Schedule:
-        """Creates a schedule; its name is minted when left out."""
+        """Creates a schedule. Its name is generated if omitted."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules",
@@ -5231,15 +5361,16 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        cancel_open: Literal["request", "now"] | None = None,
         force: bool | None = None,
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> None:
-        """Deletes a schedule; its open executions stay."""
+        """Deletes a schedule; its open executions stay unless `cancel_open` is given."""
         return self.call(
             "DELETE",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
-            query={"dry_run": dry_run, "reason": reason, "force": force},
+            query={"dry_run": dry_run, "reason": reason, "cancel_open": cancel_open, "force": force},
             headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
         )
 
@@ -5272,7 +5403,7 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Schedule:
-        """Changes a schedule by a JSON merge patch (RFC 7396) of what GET answers."""
+        """Updates a schedule with a JSON merge patch (RFC 7396) of its GET representation."""
         return self.call(
             "PATCH",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}",
@@ -5312,7 +5443,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> ScheduleDays:
-        """How its executions ended on each of the last 35 days."""
+        """Counts a schedule's execution outcomes for each of the last 35 days."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/days",
@@ -5330,7 +5461,7 @@ class Calls:
         cursor: str | None = None,
         view: Literal["basic", "full"] | None = None,
     ) -> GenerationPage:
-        """The definitions of a schedule, newest first: the present one and the 99 before it."""
+        """Lists a schedule's current definition and the 99 before it, newest first."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/generations",
@@ -5369,7 +5500,7 @@ class Calls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> OccurrenceRecordPage:
-        """The ledger: what became of each nominal time, newest first."""
+        """Lists a schedule's history: the outcome of each occurrence, newest first."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}/occurrences",
@@ -5384,19 +5515,22 @@ class Calls:
         *,
         dry_run: bool | None = None,
         reason: str | None = None,
+        skip_succeeded: bool | None = None,
         idempotency_key: str | None = None,
     ) -> Operation:
-        """Runs the nominal times of a past range, as an operation."""
+        """Starts a backfill operation that runs the occurrences of a past time range."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:backfill",
             body,
-            query={"dry_run": dry_run, "reason": reason},
+            query={"dry_run": dry_run, "reason": reason, "skip_succeeded": skip_succeeded},
             headers={"Idempotency-Key": idempotency_key},
         )
 
     def explain_schedule(self, tenant: str, schedule: str) -> Explanation:
-        """Why a schedule fires or does not, what its next occurrence will meet, and what its open executions wait for."""
+        """Explains whether a schedule fires, what will block its next occurrence, and what its open executions are
+        waiting for.
+        """
         return self.call("GET", f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:explain")
 
     def pause_schedule(
@@ -5410,7 +5544,7 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> Schedule:
-        """Stops firing until resumed."""
+        """Pauses a schedule until it is resumed."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:pause",
@@ -5430,7 +5564,7 @@ class Calls:
         idempotency_key: str | None = None,
         if_match: str | None = None,
     ) -> ResumeResult:
-        """Fires again; a pause is caught up only when asked for."""
+        """Resumes a schedule. Occurrences missed during the pause run only if requested."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:resume",
@@ -5449,7 +5583,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> TriggerResult:
-        """Creates an execution now, beside the rule."""
+        """Runs a schedule now, in addition to its regular occurrences."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules/{_part(schedule)}:trigger",
@@ -5467,7 +5601,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> ScheduleBatchResult:
-        """Creates or replaces up to 1,000 schedules, each on its own."""
+        """Creates or replaces up to 1,000 schedules. Each is accepted or rejected on its own."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/schedules:batch",
@@ -5483,7 +5617,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Throttle:
-        """Reads its throttle; without one it has no bounds."""
+        """Reads the throttle. If none is set, it has no limits."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/throttle",
@@ -5499,7 +5633,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Throttle:
-        """Sets limits that may end by themselves; `{}` lifts them."""
+        """Sets a throttle: extra limits that can expire automatically. `{}` removes them."""
         return self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/throttle",
@@ -5515,7 +5649,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> TenantUsage:
-        """What a tenant uses, beside its quotas."""
+        """Shows a tenant's usage and quotas."""
         return self.call(
             "GET",
             f"/v1/tenants/{_part(tenant)}/usage",
@@ -5531,7 +5665,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Tenant:
-        """Nothing of it fires or is granted until resumed."""
+        """Pauses a tenant: its schedules do not fire and its executions are not leased until it is resumed."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}:pause",
@@ -5549,7 +5683,7 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Tenant:
-        """Fires and grants again."""
+        """Resumes firing schedules and granting leases."""
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}:resume",
@@ -5593,7 +5727,9 @@ class Calls:
         return self.call("POST", "/v1/tokens", body, query={"dry_run": dry_run, "reason": reason})
 
     def revoke_token(self, token: str, *, dry_run: bool | None = None, reason: str | None = None) -> None:
-        """Ends a token and those that it minted, at once. Everybody may end their own, and what they minted."""
+        """Revokes a token and the tokens derived from it, at once. Any caller can revoke their own token and those
+        derived from it.
+        """
         return self.call("DELETE", f"/v1/tokens/{_part(token)}", query={"dry_run": dry_run, "reason": reason})
 
     def rotate_token(
@@ -5604,7 +5740,7 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Gives a token another secret; the former one holds for a while."""
+        """Replaces a token's secret. The old secret, and the tokens minted with it, expire after `keep_old`."""
         return self.call(
             "POST",
             f"/v1/tokens/{_part(token)}:rotate",
@@ -5619,7 +5755,9 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> NewToken:
-        """Makes a token of the caller's own, which may no more than they may and ends with theirs."""
+        """Creates a token derived from the caller's token. It has at most the same permissions and ends when its parent
+        does.
+        """
         return self.call("POST", "/v1/tokens:mint", body, query={"dry_run": dry_run, "reason": reason})
 
     def get_own_token(
@@ -5637,7 +5775,7 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
     ) -> Tzdata:
-        """Says which zone data is active."""
+        """Shows which time zone data is active."""
         return self.call("GET", "/v1/tzdata", query={"consistency": consistency, "min_index": min_index})
 
     def put_tzdata(
@@ -5665,7 +5803,7 @@ class Calls:
         min_index: int | None = None,
         count: int | None = None,
     ) -> UpcomingOccurrences:
-        """What comes next, over all schedules, by time."""
+        """Lists upcoming occurrences, by time."""
         return self.call(
             "GET",
             "/v1/upcoming",
@@ -5673,13 +5811,13 @@ class Calls:
         )
 
     def list_workers(self, *, page_size: int | None = None, cursor: str | None = None) -> WorkerPage:
-        """Lists the workers seen since the leader took office, by id."""
+        """Lists the workers seen since the current leader was elected, by id."""
         return self.call("GET", "/v1/workers", query={"page_size": page_size, "cursor": cursor})
 
     def sign_off_worker(self, worker: str, *, dry_run: bool | None = None) -> SignedOff:
-        """Ends a worker's polls and gives its leases back; no attempt is spent."""
+        """Signs a worker off: ends its polls and releases its leases without using an attempt."""
         return self.call("DELETE", f"/v1/workers/{_part(worker)}", query={"dry_run": dry_run})
 
     def drain_worker(self, worker: str, *, dry_run: bool | None = None) -> Worker:
-        """Tells a worker to claim no more."""
+        """Drains a worker: asks it to stop claiming work."""
         return self.call("POST", f"/v1/workers/{_part(worker)}:drain", query={"dry_run": dry_run})
