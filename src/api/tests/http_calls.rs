@@ -268,10 +268,7 @@ async fn saving_what_cannot_be_delivered_warns_and_a_missing_worker_is_not_ready
         "{planned}"
     );
     let brake = json!({"notify": notify}).to_string();
-    let saved = node
-        .ask("PUT", "/v1/queues/default/brake", &brake)
-        .await
-        .body;
+    let saved = node.ask("PUT", "/v1/kinds/mail/brake", &brake).await.body;
     assert_eq!(saved["warnings"][0], submitted["warnings"][1], "{saved}");
     let ready = node.ask("GET", "/readyz", "").await.must(503).body;
     assert!(ready["status"].as_str().unwrap().contains("http_worker"));
