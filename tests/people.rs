@@ -185,7 +185,7 @@ fn the_shell_completes_names_errors_name_flags_and_reads_can_be_watched() {
     );
     node.says(
         "! punctual schedule trigger billing.close --watch",
-        "only read",
+        "only with read-only commands",
     );
 }
 
