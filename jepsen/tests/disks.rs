@@ -207,7 +207,7 @@ async fn a_small_disk_rejects_new_work_in_time_to_finish_and_delete_all_of_it() 
     let mut cluster = Cluster::start(1, "").await.expect("a node that starts");
     let probe = on_a_small_disk(cluster.dir(), "300m").arg("true").status();
     if !probe.is_ok_and(|status| status.success()) {
-        return println!("SKIPPED: this user may not mount a tmpfs in a namespace");
+        return jepsen::skip::skip("a small disk, because this user may not mount a tmpfs");
     }
     cluster.kill(0);
     let mut node = on_a_small_disk(&cluster.data_dir(0), "300m");
