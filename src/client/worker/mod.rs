@@ -195,6 +195,7 @@ impl Work {
 
     /// Sends progress along with the next renewal; a worker that takes over finds it in its lease. A value over 16 KiB is
     /// logged and dropped; [`Work::try_set_progress`] returns the error instead.
+    #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn set_progress(&self, progress: Json) {
         if let Err(error) = self.try_set_progress(&progress) {
             tracing::warn!(execution = self.lease().execution_id, %error, "progress dropped");

@@ -307,7 +307,7 @@ pub(super) const KEYS: &[Key] = &[
             c.http_calls.proxy = Some(proxy);
             Ok(())
         },
-        get: |c| quoted(&c.http_calls.proxy.as_ref()?.to_string()),
+        get: |c| quoted(c.http_calls.proxy.as_ref()?.to_string()),
         ..key(
             "http_calls.proxy",
             &[
