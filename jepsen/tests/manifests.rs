@@ -239,7 +239,7 @@ const LIFE_OF_A_JOB: &str = r#"
     punctual move $F --to native # exit code 1
     punctual move $F --to b --dry-run # exit code 2
     punctual diff jobs -c c
-    punctual move $F --to b 2>&1 | grep 'step 5 of 6.*cut at'
+    punctual move $F --to b 2>&1 | grep 'step 5 of 6.*cutover at'
     punctual diff jobs -c c
     punctual resource undo $R; becomes in_sync
     punctual apply jobs -c c # exit code 4

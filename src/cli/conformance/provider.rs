@@ -131,6 +131,11 @@ fn reply(request: Request, answer: Answer) {
     let _gone = request.answer.send(answer);
 }
 
+/// The response to a claim. Workers reject one without `server_time`; its value is unused, as no lease has a deadline.
+fn claimed(leases: &[&Lease]) -> Value {
+    json!({"leases": leases, "drain": false, "poll_after_ms": 0, "server_time": "2030-01-01T00:00:00.000Z"})
+}
+
 impl Play<'_> {
     fn name(&self) -> String {
         format!("punctual-test-{}", self.id)
@@ -156,10 +161,7 @@ impl Play<'_> {
             }
             let answer = match request.path.rsplit(':').next() {
                 _ if request.path.ends_with(ending) => return Ok(request),
-                Some("claim") => done(
-                    Duration::from_millis(50),
-                    json!({"leases": [], "drain": false, "poll_after_ms": 0}),
-                ),
+                Some("claim") => done(Duration::from_millis(50), claimed(&[])),
                 Some("renew") => {
                     let renewed =
                         |item| result(item, json!({"status": "ok", "expires_in_ms": 600_000}));
@@ -196,13 +198,7 @@ impl Play<'_> {
             expires_in_ms: 600_000,
             ..Lease::default()
         };
-        reply(
-            claim,
-            done(
-                Duration::ZERO,
-                json!({"leases": [self.lease], "drain": false, "poll_after_ms": 0}),
-            ),
-        );
+        reply(claim, done(Duration::ZERO, claimed(&[&self.lease])));
         Ok(())
     }
 
