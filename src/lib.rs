@@ -3,28 +3,14 @@
 //! Data goes one way: HTTP or CLI → command → Raft log → deterministic apply → store; effects after commit,
 //! by the leader, as hints. `ARCHITECTURE.md` is the map; `STORAGE.md` lists every stored key.
 
-#![cfg_attr(
-    test,
-    allow(
-        clippy::cast_possible_truncation,
-        clippy::cast_possible_wrap,
-        clippy::cast_sign_loss,
-        clippy::needless_pass_by_value,
-        reason = "test data is small, and test doubles take what their traits give"
-    )
-)]
-
-pub mod backup;
-pub mod cli;
-pub mod compare;
-pub mod config;
-pub mod crontab;
-pub mod import;
-pub mod node;
-pub mod provider;
-#[cfg(test)]
-#[path = "../jepsen/src/skip.rs"]
-mod skip;
+pub use punctual_backup as backup;
+pub use punctual_cli as cli;
+pub use punctual_compare as compare;
+pub use punctual_config as config;
+pub use punctual_crontab as crontab;
+pub use punctual_import as import;
+pub use punctual_node as node;
+pub use punctual_provider as provider;
 
 /// For programs in Rust that talk to Punctual: the typed client, the worker loop, the JSON types, and conversions from the
 /// types of `cron`, `chrono-tz` and `chrono`. The crate `punctual-client` alone is a smaller dependency.

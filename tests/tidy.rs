@@ -24,25 +24,6 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("src/base/framing", &["src/base/fault"]),
     ("src/base/vocabulary", &["src/base/width"]),
     ("src/base/rule", &["src/base/time", "src/base/vocabulary"]),
-    ("src/compare", &[]),
-    ("src/config", &[]),
-    ("src/crontab", &[]),
-    ("src/import", &["src/crontab"]),
-    ("src/provider", &["src/crontab"]),
-    ("src/node", &["src/config"]),
-    ("src/backup", &["src/config", "src/node"]),
-    (
-        "src/cli",
-        &[
-            "src/backup",
-            "src/compare",
-            "src/config",
-            "src/crontab",
-            "src/import",
-            "src/node",
-            "src/provider",
-        ],
-    ),
 ];
 
 /// The rule is that a file has one job. A file longer than this has probably gained a second one.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Incoming, RestoreError, check, list, manifest, restore};
-use crate::config::ServeConfig;
-use crate::node::{DataDir, DataDirError};
+use punctual_config::ServeConfig;
+use punctual_node::{DataDir, DataDirError};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantId;
 use punctual_base::time::{Millis, Timestamp};

@@ -11,7 +11,7 @@ use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use crate::import::holidays;
+use punctual_import::holidays;
 use punctual_base::rt::SystemClock;
 use punctual_base::text;
 use punctual_base::time::Clock;

@@ -1,6 +1,6 @@
 //! `--compare`: where jobs would fire at other times than inside a program.
 //!
-//! Callers: `preview`, `import`. The comparing is `crate::compare`'s. No server is asked: the zone data is the bundled one.
+//! Callers: `preview`, `import`. The comparing is `punctual_compare`'s. No server is asked: the zone data is the bundled one.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use super::failure::Failure;
 use super::import::now;
 use super::occurrence::shown;
 use super::output::Output;
-use crate::compare::{Comparison, Question, Side, compare};
-use crate::crontab::{Job, Plan};
+use punctual_compare::{Comparison, Question, Side, compare};
+use punctual_crontab::{Job, Plan};
 use punctual_calendar::{COUNT_MAX, ZoneData};
 use punctual_wire::Instant;
 

@@ -7,7 +7,7 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::serve::{Settings, warnings};
-use crate::node;
+use punctual_node;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock;
 

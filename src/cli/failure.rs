@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use crate::config::ConfigError;
+use punctual_config::ConfigError;
 use punctual_client::Error;
 
 use super::exit::Code;

@@ -8,7 +8,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
 use super::failure::Failure;
-use crate::config::LogFormat;
+use punctual_config::LogFormat;
 
 /// Sends what `level` lets through to standard error.
 pub(super) fn to_stderr(level: &str, format: LogFormat) -> Result<(), Failure> {

@@ -82,7 +82,7 @@ impl Drop for Progress<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::output::{Format, testing::captured};
+    use crate::output::{Format, testing::captured};
 
     #[test]
     fn it_is_silent_at_first_and_then_says_a_line_now_and_then() {

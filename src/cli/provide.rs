@@ -42,10 +42,10 @@ pub(super) async fn run(
 
 async fn serve(config: &Path, connection: &Connection, output: &Output) -> Result<Code, Failure> {
     let text = punctual_base::text::read(config).map_err(|e| format!("cannot be read: {e}"));
-    let providers = text.and_then(|text| crate::provider::read(&text));
+    let providers = text.and_then(|text| punctual_provider::read(&text));
     let providers =
         providers.map_err(|why| Failure::usage(format!("{}: {why}", config.display())))?;
-    super::logging::to_stderr("info", crate::config::LogFormat::Text)?;
+    super::logging::to_stderr("info", punctual_config::LogFormat::Text)?;
     let client = connection.client()?;
     let (shutdown, drain) = worker::shutdown();
     let signals = super::worker::on_signals(shutdown.clone(), true, output.for_worker())?;

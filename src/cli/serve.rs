@@ -10,8 +10,8 @@ use clap::{Args, ValueEnum};
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use crate::config::{ClockMode, Loaded, LogFormat, Overrides, ServeConfig, reference};
-use crate::node;
+use punctual_config::{ClockMode, Loaded, LogFormat, Overrides, ServeConfig, reference};
+use punctual_node;
 use punctual_base::record::rehearsal;
 use punctual_raft::net::PeerSecrets;
 

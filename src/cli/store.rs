@@ -11,7 +11,7 @@ use super::args::Connection;
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
-use crate::node::DataDir;
+use punctual_node::DataDir;
 use punctual_base::fault::Fault;
 use punctual_rocks::log::{RocksLog, survey};
 use punctual_rocks::{RocksMemory, RocksStore};

@@ -212,7 +212,7 @@ pub(super) async fn run(
     connection: &Connection,
     output: &Output,
 ) -> Result<Code, Failure> {
-    super::logging::to_stderr("warn", crate::config::LogFormat::Text)?;
+    super::logging::to_stderr("warn", punctual_config::LogFormat::Text)?;
     let client = connection.client()?;
     let mut settings = args.settings();
     if let Source::Payload(cron) = args.source() {

@@ -137,7 +137,7 @@ fn a_comparison_that_ends_early_says_how_far_it_went() {
 fn the_reasons_in_the_documentation_are_these() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/docs/guides/migrate-from-others.md"
+        "/../../docs/guides/migrate-from-others.md"
     );
     let text = std::fs::read_to_string(path).unwrap();
     for reason in Reason::ALL {

@@ -72,7 +72,7 @@ impl ServeConfig {
     }
 
     /// The keys of `[peer_tls]`, each with its file.
-    pub(crate) fn peer_tls_files(&self) -> [(&'static str, &Option<PathBuf>); 3] {
+    pub fn peer_tls_files(&self) -> [(&'static str, &Option<PathBuf>); 3] {
         [
             ("peer_tls.ca_file", &self.peer_ca_file),
             ("peer_tls.certificate_file", &self.peer_tls.certificate_file),

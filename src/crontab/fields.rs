@@ -7,7 +7,7 @@ use super::line::{BLANKS, split_word};
 use super::{Dialect, Flavour};
 
 /// The words after `@` that name times, as cron writes them.
-pub(crate) const ALIASES: [&str; 7] = [
+pub const ALIASES: [&str; 7] = [
     "yearly", "annually", "monthly", "weekly", "daily", "midnight", "hourly",
 ];
 
@@ -32,10 +32,10 @@ struct Field {
     names: &'static [&'static str],
 }
 
-pub(crate) const MONTHS: [&str; 12] = [
+pub const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
-pub(crate) const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+pub const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
 const fn field(name: &'static str, min: u16, max: u16, names: &'static [&'static str]) -> Field {
     // 7 is Sunday once more.
@@ -58,7 +58,7 @@ const FIELDS: [Field; 5] = [
 ];
 
 /// Whether a word can only be a time field: numbers, stars, names of months and days, and what joins them.
-pub(crate) fn looks_like_field(word: &str) -> bool {
+pub fn looks_like_field(word: &str) -> bool {
     let piece = |p: &str| {
         let number = p.trim_end_matches(['L', 'W']);
         let name = p.to_ascii_lowercase();

@@ -7,7 +7,7 @@ use super::fields::{ALIASES, looks_like_field};
 
 /// What a line is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Line<'a> {
+pub enum Line<'a> {
     /// Nothing, or a comment.
     Empty,
     /// `NAME=value`.
@@ -25,11 +25,11 @@ pub(crate) enum Line<'a> {
 
 /// `NAME=value`, either side in matching quotes or bare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Setting<'a> {
+pub struct Setting<'a> {
     /// Name, without quotes.
-    pub(crate) name: &'a str,
+    pub name: &'a str,
     /// Value, without quotes or else without the blanks around it.
-    pub(crate) value: &'a str,
+    pub value: &'a str,
     /// Whether the value stood in quotes.
     pub(super) quoted: bool,
 }
@@ -37,7 +37,7 @@ pub(crate) struct Setting<'a> {
 pub(super) const BLANKS: [char; 2] = [' ', '\t'];
 
 /// Takes a line apart; `text` has no line end.
-pub(crate) fn read(text: &str) -> Line<'_> {
+pub fn read(text: &str) -> Line<'_> {
     let text = text.trim_start_matches(BLANKS);
     if text.is_empty() || text.starts_with('#') {
         return Line::Empty;
@@ -62,7 +62,7 @@ pub(crate) fn read(text: &str) -> Line<'_> {
 }
 
 /// The first word and what follows it without the blanks between.
-pub(crate) fn split_word(text: &str) -> (&str, &str) {
+pub fn split_word(text: &str) -> (&str, &str) {
     match text.find(BLANKS) {
         Some(end) => {
             let (word, rest) = text.split_at(end);

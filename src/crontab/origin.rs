@@ -41,13 +41,13 @@ impl Known {
     }
 
     /// See [`Job::loose_command`].
-    pub(crate) fn loose_command(&self) -> String {
+    pub fn loose_command(&self) -> String {
         let (_, command, stdin) = self.work();
         loose(command.strip_prefix("-n ").unwrap_or(command), stdin)
     }
 
     /// Whether its time and user are those of the job, for a schedule that has them as the line was written.
-    pub(crate) fn is_line_of(&self, job: &Job, flavour: Flavour) -> bool {
+    pub fn is_line_of(&self, job: &Job, flavour: Flavour) -> bool {
         let line = format!("{} command", self.cron);
         let time = fields::split(&line, Dialect::Unix, flavour);
         let (user, ..) = self.work();
@@ -63,7 +63,7 @@ fn loose(command: &str, stdin: Option<&str>) -> String {
 
 impl Job {
     /// The command and its input without backslashes, which versions of the importer have read differently.
-    pub(crate) fn loose_command(&self) -> String {
+    pub fn loose_command(&self) -> String {
         loose(&self.command, self.stdin.as_deref())
     }
 
@@ -142,7 +142,7 @@ fn program(command: &str) -> &str {
 }
 
 /// A readable name in `a-z0-9` and hyphens, and a hash of all that makes the job this one.
-pub(crate) fn schedule_id(name: &str, identity: &[&str]) -> String {
+pub fn schedule_id(name: &str, identity: &[&str]) -> String {
     let mut out = String::new();
     for c in name.chars().take(SLUG_MAX) {
         if c.is_ascii_alphanumeric() {

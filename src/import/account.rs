@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use serde_json::json;
 
 use super::{Context, Entry, Fate, Format, LeftOut, Objection, Reading};
-use crate::crontab::{ORIGIN_LABEL, Refusal, SOURCE_LABEL, schedule_id};
+use punctual_crontab::{ORIGIN_LABEL, Refusal, SOURCE_LABEL, schedule_id};
 
 /// Numbers of lines, from 1.
 pub(super) type Lines = RangeInclusive<usize>;

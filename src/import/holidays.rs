@@ -7,7 +7,7 @@ mod list;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::crontab::{MONTHS, WEEKDAYS};
+use punctual_crontab::{MONTHS, WEEKDAYS};
 use punctual_base::limits;
 use punctual_base::time::Timestamp;
 use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil};

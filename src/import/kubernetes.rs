@@ -8,7 +8,7 @@ use super::account::{Account, Draft};
 use super::field::{self, Bounds, Values};
 use super::tree::Node;
 use super::{Entry, Objection};
-use crate::crontab::{MONTHS, WEEKDAYS};
+use punctual_crontab::{MONTHS, WEEKDAYS};
 use punctual_base::limits;
 
 const KIND: &str = "kubernetes-job";
@@ -222,7 +222,7 @@ fn rule(text: &str, zone: &str) -> Result<Value, String> {
     }
     if text
         .strip_prefix('@')
-        .is_some_and(|word| crate::crontab::ALIASES.contains(&word))
+        .is_some_and(|word| punctual_crontab::ALIASES.contains(&word))
     {
         return Ok(rule);
     }

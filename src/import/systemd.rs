@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::account::{Account, Draft, Lines};
 use super::{Context, Entry, Fate, Objection, on_calendar};
-use crate::crontab::KIND;
+use punctual_crontab::KIND;
 use punctual_base::time::Millis;
 use punctual_client::worker::process::USER_LABEL;
 use punctual_wire::Span;

@@ -16,7 +16,7 @@ const NOW: Timestamp = Timestamp::from_millis(1_772_323_200_000);
 
 fn fixture(name: &str) -> String {
     std::fs::read_to_string(format!(
-        "{}/tests/fixtures/{name}",
+        "{}/../../tests/fixtures/{name}",
         env!("CARGO_MANIFEST_DIR")
     ))
     .unwrap()

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::config::{Problem, ServeConfig, TlsConfig};
+use punctual_config::{Problem, ServeConfig, TlsConfig};
 use punctual_api::tls::{CertificateFiles, Tls};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 

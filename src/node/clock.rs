@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::config::{ClockMode, ServeConfig};
-use crate::node::DataDir;
+use punctual_config::{ClockMode, ServeConfig};
+use crate::DataDir;
 use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Millis, Timestamp};

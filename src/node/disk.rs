@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::resources::free_bytes;
-use crate::config::ServeConfig;
+use punctual_config::ServeConfig;
 use punctual_api::disk::Space;
 use punctual_base::width;
 use punctual_raft::Consensus;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::resources::free_bytes;
 use super::stop::own_command;
-use crate::config::ServeConfig;
+use punctual_config::ServeConfig;
 
 /// Set for the program that takes this one's place.
 const WAITS: &str = "_PUNCTUAL_WAITS_FOR_ROOM";

@@ -19,7 +19,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use crate::config::ServeConfig;
+use punctual_config::ServeConfig;
 use punctual_api::Api;
 use punctual_api::access::Credential;
 use punctual_api::call;

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt;
 use std::sync::{Arc, Weak};
 
-use crate::config::ServeConfig;
-use crate::node::certificates::Certificates;
-use crate::node::settings::{members, own_address};
-use crate::node::stop::{end_process_refused, end_process_taken, own_command};
-use crate::node::{DataDir, NodeError};
+use punctual_config::ServeConfig;
+use crate::certificates::Certificates;
+use crate::settings::{members, own_address};
+use crate::stop::{end_process_refused, end_process_taken, own_command};
+use crate::{DataDir, NodeError};
 use punctual_base::rt::{AbortOnDrop, Runtime};
 use punctual_raft::net::{Presence, Refusal, Refusals, Standing, TcpTransport, introduce};
 use punctual_raft::{Consensus, NodeAddress, TokioNode, drawn_id, name_of};

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-use crate::config::LogFormat;
+use punctual_config::LogFormat;
 use punctual_base::time::{Clock, Millis};
 
 const LINES: u32 = 5;

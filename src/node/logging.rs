@@ -10,8 +10,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, registry};
 
-use crate::config::{LogConfig, LogFormat};
-use crate::node::log_lines::LogLines;
+use punctual_config::{LogConfig, LogFormat};
+use crate::log_lines::LogLines;
 use punctual_base::rt::SystemClock;
 
 /// Installs the process's logger. A second call changes nothing.

@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::NodeError;
 use super::certificates::Certificates;
-use crate::config::ServeConfig;
+use punctual_config::ServeConfig;
 use punctual_base::rt::{AbortOnDrop, Runtime, blocking};
 use punctual_raft::net::PeerSecrets;
 
@@ -54,7 +54,7 @@ pub(super) fn on_hangup(
 }
 
 fn reload_secret(path: &Path, secrets: &PeerSecrets) {
-    match crate::config::read_peer_secret(path) {
+    match punctual_config::read_peer_secret(path) {
         Ok(read) if read == *secrets => {}
         Ok(read) => {
             secrets.replace(&read);

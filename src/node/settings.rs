@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{PeerConfig, ServeConfig};
+use punctual_config::{PeerConfig, ServeConfig};
 use punctual_api::ApiConfig;
 use punctual_api::access::Login;
 use punctual_api::server::ServerConfig;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::config::ServeConfig;
-use crate::node::NodeError;
+use punctual_config::ServeConfig;
+use crate::NodeError;
 use punctual_base::fault::Fault;
 use punctual_raft::StopHook;
 use punctual_raft::net::Refusal;
@@ -195,7 +195,7 @@ impl Signals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::PeerConfig;
+    use punctual_config::PeerConfig;
 
     #[test]
     fn the_way_back_can_be_typed_as_it_is() {

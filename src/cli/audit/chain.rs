@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 
-use crate::cli::args::Connection;
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::output::Output;
+use crate::args::Connection;
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
 use punctual_client::Client;
 use punctual_model::history::{Actor, AuditRecord, ChainPoint};
 use punctual_state::audit::{follow, hex};
@@ -20,7 +20,7 @@ use punctual_wire::{AuditLink, LinkedRecord};
 
 /// What `audit verify` is given.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Verify {
+pub(in crate) struct Verify {
     /// Check a file written by `audit export` instead of a server.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use super::files::checker;
 use super::lists::all;
 use super::providers;
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::output::Output;
-use crate::import::manifests::quote;
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
+use punctual_import::manifests::quote;
 use punctual_api::control::inherited::spell_out;
 use punctual_api::control::manifest::SET_BY_SERVER;
 use punctual_api::convert::json::is_readable;
@@ -32,7 +32,7 @@ type Fields = BTreeMap<String, Json>;
 type Outdated = BTreeMap<String, Fields>;
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Export {
+pub(in crate) struct Export {
     /// Output directory. Existing files are never overwritten.
     dir: PathBuf,
     /// Export this collection's manifests instead of the unmanaged objects.

@@ -6,10 +6,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::output::Output;
-use crate::import::manifests::{self, Document};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
+use punctual_import::manifests::{self, Document};
 use punctual_api::control::manifest::Checker;
 use punctual_api::control::schema::json_schema;
 use punctual_base::rt::SystemClock;

@@ -5,11 +5,11 @@ use clap::{Args, Subcommand};
 use super::shown::{self, Form};
 use super::waiting::Wait;
 use super::{applied, coded};
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::occurrence::{age, shown as time};
-use crate::cli::output::Output;
-use crate::cli::paging::{self, PageArgs};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::occurrence::{age, shown as time};
+use crate::output::Output;
+use crate::paging::{self, PageArgs};
 use punctual_client::{AuditFilter, Client, DriftFilter};
 use punctual_wire::{
     AuditRecord, Instant, ResourceAction, ResourceHealth, ResourceOperation, SteerResource,
@@ -17,13 +17,13 @@ use punctual_wire::{
 };
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Which {
+pub(in crate) struct Which {
     /// Resource kind and name, such as Schedule/billing/close-day.
     resource: String,
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Steering {
+pub(in crate) struct Steering {
     #[command(flatten)]
     which: Which,
     /// Reason, recorded in the audit log.
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Steering {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Selection {
+pub(in crate) struct Selection {
     /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
@@ -44,7 +44,7 @@ pub(in crate::cli) struct Selection {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Drift {
+pub(in crate) enum Drift {
     /// List the resources that are not in sync.
     #[command(alias = "ls")]
     List {
@@ -69,7 +69,7 @@ pub(in crate::cli) enum Drift {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Quarantine {
+pub(in crate) enum Quarantine {
     /// List quarantined resources and the reasons.
     #[command(alias = "ls")]
     List(Selection),
@@ -78,7 +78,7 @@ pub(in crate::cli) enum Quarantine {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Health {
+pub(in crate) enum Health {
     /// Show whether resources match their manifests.
     #[command(name = "health")]
     Show {
@@ -102,7 +102,7 @@ pub(in crate::cli) enum Health {
         #[command(flatten)]
         steering: Steering,
         /// Resume after a duration (2h), at a time of day (18:00) or at a timestamp [default: 24h].
-        #[arg(long, value_name = "TIME", value_parser = crate::cli::args::future)]
+        #[arg(long, value_name = "TIME", value_parser = crate::args::future)]
         until: Option<Instant>,
     },
     /// Resume sending changes to a resource's provider.

@@ -7,10 +7,10 @@ use clap::{Args, Subcommand};
 use super::export::yaml;
 use super::files::{Manifests, checker};
 use super::shown::{self, Form};
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::output::Output;
-use crate::cli::paging::{self, PageArgs};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::paging::{self, PageArgs};
 use punctual_client::{Answer, Client, Error};
 use punctual_wire::{Page, Plan, PolicyVersion, ResourceKind, ResourceSpec, TestPolicy};
 
@@ -30,7 +30,7 @@ pub(super) async fn all<T>(
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Listing {
+pub(in crate) struct Listing {
     /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
@@ -39,7 +39,7 @@ pub(in crate::cli) struct Listing {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Plans {
+pub(in crate) enum Plans {
     /// List plans, newest first.
     List(Listing),
     /// Show a plan and all of its changes.
@@ -99,7 +99,7 @@ impl Plans {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Resources {
+pub(in crate) enum Resources {
     /// List managed resources by kind and name.
     List(Listing),
     /// Show a resource and its manifest.
@@ -181,7 +181,7 @@ impl Resources {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Policies {
+pub(in crate) enum Policies {
     /// List policies, including versions that take effect later.
     List(PageArgs),
     /// Show how a policy would have judged the most recent plans.

@@ -14,10 +14,10 @@ use super::files::Manifests;
 use super::shown::Form;
 use super::waiting::Wait;
 use super::{applied, providers, told};
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::output::Output;
-use crate::crontab::{self, Dialect, Flavour, Options, UserColumn};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
+use punctual_crontab::{self, Dialect, Flavour, Options, UserColumn};
 use punctual_base::time::Millis;
 use punctual_client::Client;
 use punctual_model::control::NATIVE;
@@ -26,7 +26,7 @@ use punctual_wire::{
 };
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Move {
+pub(in crate) struct Move {
     /// YAML file with the manifest of one managed schedule. Only the comments at the top of the file are kept.
     file: PathBuf,
     /// Provider to move to. `native` is Punctual itself.

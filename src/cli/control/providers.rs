@@ -6,12 +6,12 @@ use std::time::Duration;
 use clap::Subcommand;
 
 use super::lists::all;
-use crate::cli::args::{PauseArgs, ResumeArgs};
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::occurrence::age;
-use crate::cli::output::Output;
-use crate::cli::paging::{self, PageArgs};
+use crate::args::{PauseArgs, ResumeArgs};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::occurrence::age;
+use crate::output::Output;
+use crate::paging::{self, PageArgs};
 use punctual_client::Client;
 use punctual_wire::{Manifest, ProviderInstance, ResourceKind, limits};
 
@@ -27,7 +27,7 @@ const HEADINGS: [&str; 7] = [
 ];
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Providers {
+pub(in crate) enum Providers {
     /// List providers and their health.
     #[command(alias = "ls")]
     List(PageArgs),
@@ -99,7 +99,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
 }
 
 impl Providers {
-    pub(in crate::cli) async fn run(
+    pub(in crate) async fn run(
         self,
         client: &Client,
         output: &Output,

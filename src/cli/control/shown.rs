@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-use crate::cli::output::Output;
+use crate::output::Output;
 use punctual_wire::{ChangeAction, Plan, PlanChange, PlanField, PlanStatus, PolicyFinding};
 
 /// Comments on pull requests end at 65,536 characters.
@@ -11,7 +11,7 @@ const MARKDOWN_BYTES: usize = 59_000;
 const LINE_MAX: usize = 400;
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-pub(in crate::cli) enum Form {
+pub(in crate) enum Form {
     #[default]
     Text,
     /// Markdown under 60 kB, with the summary first.

@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::lists::all;
 use super::shown::Form;
 use super::{CHANGES, told};
-use crate::cli::exit::Code;
-use crate::cli::failure::Failure;
-use crate::cli::output::Output;
-use crate::cli::progress::{PATIENCE, Progress, STEP};
+use crate::exit::Code;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::progress::{PATIENCE, Progress, STEP};
 use punctual_client::{Client, DriftFilter, Error};
 use punctual_wire::{Plan, PlanStatus, ResourceHealth, Span, StepKind, StepPurpose, StepStatus};
 
@@ -21,7 +21,7 @@ use punctual_wire::{Plan, PlanStatus, ResourceHealth, Span, StepKind, StepPurpos
 const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Wait {
+pub(in crate) struct Wait {
     /// How long to wait for providers to apply the changes. 0s does not wait.
     #[arg(
         long,

@@ -2,17 +2,17 @@
 
 use clap::Args;
 
-use crate::cli::args::past;
-use crate::cli::failure::Failure;
-use crate::cli::occurrence::{age, millis, shown};
-use crate::cli::output::Output;
-use crate::cli::paging::{self, ListArgs};
+use crate::args::past;
+use crate::failure::Failure;
+use crate::occurrence::{age, millis, shown};
+use crate::output::Output;
+use crate::paging::{self, ListArgs};
 use punctual_client::{Client, ExecutionFilter};
 use punctual_wire::{Execution, Instant};
 
 /// Filters of `execution list`.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct List {
+pub(in crate) struct List {
     /// Filter by schedule.
     #[arg(long)]
     schedule: Option<String>,

@@ -1,7 +1,7 @@
 //! One execution with its attempts, for people.
 
-use crate::cli::occurrence::{brief, millis, shown};
-use crate::cli::output::Output;
+use crate::occurrence::{brief, millis, shown};
+use crate::output::Output;
 use punctual_wire::{Attempt, Execution};
 
 pub(super) fn show(e: &Execution, output: &Output) {

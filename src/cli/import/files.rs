@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use super::{Crontab, What};
-use crate::cli::body::read_bytes;
-use crate::cli::failure::Failure;
-use crate::crontab::Flavour;
+use crate::body::read_bytes;
+use crate::failure::Failure;
+use punctual_crontab::Flavour;
 use punctual_base::limits;
 
 /// Files of one import at most.

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::cli::failure::Failure;
-use crate::cli::import::{Earlier, now};
-use crate::crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
-use crate::import::Entry;
+use crate::failure::Failure;
+use crate::import::{Earlier, now};
+use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
+use punctual_import::Entry;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_client::{Client, Error, ListFilter, PutCondition};
 use punctual_wire::{PauseSchedule, ResumeSchedule, ScheduleResult};

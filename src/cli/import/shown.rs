@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::files::Skipped;
 use super::{File, Gone};
-use crate::cli::occurrence::shown;
-use crate::cli::output::Output;
-use crate::crontab::{Flavour, Plan};
-use crate::import::{Entry, Fate, Reading};
+use crate::occurrence::shown;
+use crate::output::Output;
+use punctual_crontab::{Flavour, Plan};
+use punctual_import::{Entry, Fate, Reading};
 use punctual_base::time::Timestamp;
 use punctual_calendar::{Warning, ZoneData};
 use punctual_wire::{Instant, Rule, ScheduleResult};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Earlier, File, server};
-use crate::crontab::Known;
+use punctual_crontab::Known;
 use punctual_client::{Client, Error};
 
 pub(super) async fn take_over(

@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::Value;
 
-use crate::cli::args::pair;
-use crate::cli::body::{Body, PayloadArgs};
-use crate::cli::changes;
-use crate::cli::failure::Failure;
-use crate::cli::http_call::HttpArgs;
-use crate::cli::key::PlacementArgs;
-use crate::cli::notify::NotifyArgs;
-use crate::cli::occurrence::{RuleArgs, shown};
-use crate::cli::output::Output;
-use crate::cli::settings;
+use crate::args::pair;
+use crate::body::{Body, PayloadArgs};
+use crate::changes;
+use crate::failure::Failure;
+use crate::http_call::HttpArgs;
+use crate::key::PlacementArgs;
+use crate::notify::NotifyArgs;
+use crate::occurrence::{RuleArgs, shown};
+use crate::output::Output;
+use crate::settings;
 use punctual_client::{Answer, Client, Error, PutCondition};
 use punctual_wire::Schedule;
 
@@ -28,7 +28,7 @@ Examples:
   punctual schedule put ping --every 1m --get https://example.com/health
   punctual schedule put reminder --at 2027-03-01T09:00:00Z --queue mail --payload '{\"to\": \"ann@example.com\"}'
   punctual schedule get nightly -o json > nightly.json; punctual schedule put copy --file nightly.json")]
-pub(in crate::cli) struct Put {
+pub(in crate) struct Put {
     /// Schedule name: lowercase letters, digits, '.', '_' and '-'.
     schedule: String,
     /// Read the schedule from a JSON file. `-` is standard input. Flags override the file.
@@ -54,7 +54,7 @@ Examples:
   punctual schedule set nightly --cron '0 3 * * *'
   punctual schedule set nightly --max-attempts 3 --unset rule.end_at
   punctual schedule set billing --notify-on dead_lettered --notify-post https://hooks.slack.com/services/…")]
-pub(in crate::cli) struct Set {
+pub(in crate) struct Set {
     /// Schedule name.
     schedule: String,
     /// Read the changes from a JSON file, where `null` removes a field. `-` is standard input. Flags override the file.

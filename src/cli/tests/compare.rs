@@ -17,7 +17,7 @@ fn a_rule_is_compared_with_a_scheduler_inside_a_program_without_a_server() {
     assert_eq!((code, err.as_str()), (0, ""));
     let page = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/docs/guides/migrate-from-others.md"
+        "/../../docs/guides/migrate-from-others.md"
     ));
     assert!(
         page.unwrap().contains(&format!("```text\n{out}```")),

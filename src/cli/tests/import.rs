@@ -88,7 +88,7 @@ fn applying_a_crontab_sends_a_batch_and_shows_what_the_server_did() {
 
 #[test]
 fn the_example_crontab_of_the_repository_is_taken_whole() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/config/examples/crontab");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/examples/crontab");
     let words = [
         "import",
         "crontab",

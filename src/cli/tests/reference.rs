@@ -2,7 +2,7 @@
 
 use clap::{Arg, Command};
 
-use crate::cli::{exit, help};
+use crate::{exit, help};
 
 fn page() -> String {
     let top = help::command(true);
@@ -117,7 +117,7 @@ fn sentence(help: &str) -> String {
     reason = "a developer asks for the page to be rewritten"
 )]
 fn the_reference_page_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/cli.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
     if std::env::var_os("PUNCTUAL_WRITE_REFERENCE").is_some() {
         std::fs::write(path, page()).unwrap();
     }

@@ -1,7 +1,7 @@
 //! iCalendar files and date lists as the days of a calendar.
 
 use super::NOW;
-use crate::import::holidays::{Holidays, read};
+use crate::holidays::{Holidays, read};
 
 /// Each event is given as its lines, with `|` between them.
 fn calendar(events: &[&str]) -> Result<Holidays, String> {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::import::manifests::{AliasBudget, read, read_within};
+use crate::manifests::{AliasBudget, read, read_within};
 
 #[test]
 fn the_files_of_a_directory_share_the_limit_on_aliases() {

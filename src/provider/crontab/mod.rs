@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::{Adapter, sent};
-use crate::crontab::{Dialect, Flavour, Options, UserColumn};
+use punctual_crontab::{Dialect, Flavour, Options, UserColumn};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock as _;
 use punctual_wire::{Json, Mutation, ProviderJob, SendOutcome, SendResult};
@@ -338,7 +338,7 @@ fn checked(spec: &Json) -> Result<Spec, String> {
         path: None,
         time_zone: "UTC",
     };
-    let mut plan = crate::crontab::plan(
+    let mut plan = punctual_crontab::plan(
         format!("{} root true\n", spec.cron).as_bytes(),
         &options,
         &|_, _| Ok(()),

@@ -9,8 +9,8 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::crontab::line::{self, Line, split_word};
-use crate::crontab::looks_like_field;
+use punctual_crontab::line::{self, Line, split_word};
+use punctual_crontab::looks_like_field;
 use punctual_wire::Instant;
 
 const BEGIN: &str = "# punctual begin ";

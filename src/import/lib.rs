@@ -8,12 +8,23 @@
 //! 2. A setting that is not known refuses it. One that is known and has no counterpart is named with its line.
 //! 3. What is taken has passed the API's own checks, so a dry run without a server promises nothing false.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::crontab::{Plan, Refusal};
+use punctual_crontab::{Plan, Refusal};
 use punctual_api::convert::{rule::RuleContext, schedule::definition};
 use punctual_api::issues::{At, Issues};
 use punctual_base::ids::{ScheduleId, TenantId};
@@ -263,5 +274,8 @@ impl Entry {
     }
 }
 
+#[cfg(test)]
+#[path = "../../jepsen/src/skip.rs"]
+mod skip;
 #[cfg(test)]
 mod tests;

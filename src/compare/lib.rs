@@ -6,6 +6,17 @@
 //! 1. Every instant at which only one side fires within the time compared is counted, with one reason.
 //! 2. The work is bounded: at most [`STEPS_MAX`] instants are looked at; [`Comparison::until`] says how far that went.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 use std::collections::BTreeMap;
 
 use serde::Serialize;

@@ -6,6 +6,17 @@
 //! 2. A backup is never changed, and a restore overwrites nothing.
 //! 3. Everything here is readable by its owner only: payloads are in it.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 mod check;
 mod incoming;
 mod restore;

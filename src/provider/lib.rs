@@ -8,6 +8,17 @@
 //! 3. A job is absent only if the provider says so. A list is whole, or an error.
 //! 4. Providers share no slots and no connections, so one that hangs delays no other.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 

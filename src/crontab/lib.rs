@@ -11,6 +11,17 @@
 //! 3. The same file changes nothing when it is imported again, and an edited line changes its schedule (`origin`).
 //! 4. Settings count for the lines below them, as cron reads them.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -22,13 +33,13 @@ use punctual_wire::Span;
 
 mod fields;
 mod foreign;
-pub(crate) mod line;
+pub mod line;
 mod origin;
 mod plan;
 mod user;
 
-pub(crate) use fields::{ALIASES, MONTHS, WEEKDAYS, looks_like_field};
-pub(crate) use origin::schedule_id;
+pub use fields::{ALIASES, MONTHS, WEEKDAYS, looks_like_field};
+pub use origin::schedule_id;
 pub use origin::{Known, name};
 pub use plan::plan;
 
@@ -156,7 +167,7 @@ const DESCRIPTION_MAX: usize = 1_000;
 const SHOWN_MAX: usize = 80;
 
 impl Refusal {
-    pub(crate) fn new(line: usize, text: &str, reason: String) -> Self {
+    pub fn new(line: usize, text: &str, reason: String) -> Self {
         Self {
             line,
             text: shorten(text.trim(), SHOWN_MAX),
@@ -248,5 +259,8 @@ fn shorten(text: &str, max: usize) -> String {
     format!("{}…", text.get(..end).unwrap_or_default())
 }
 
+#[cfg(test)]
+#[path = "../../jepsen/src/skip.rs"]
+mod skip;
 #[cfg(test)]
 mod tests;

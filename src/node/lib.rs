@@ -7,6 +7,17 @@
 //!    supervisor starts it again, and recovery is the ordinary start.
 //! 3. Stop order: not ready → leadership handed over → connections drained → Raft stopped → state flushed.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 mod assemble;
 mod certificates;
 mod clock;
@@ -29,7 +40,7 @@ mod upkeep;
 pub use data_dir::{DataDir, DataDirError};
 pub use settings::own_address;
 
-use crate::config::{Problem, ServeConfig};
+use punctual_config::{Problem, ServeConfig};
 use certificates::Certificates;
 use punctual_api::access::{Credential, FirstToken};
 use punctual_base::fault::Fault;

@@ -7,6 +7,17 @@
 //! 2. Every way to fail has an exit code of [`exit::Code`], and a message that names the place and the fix.
 //! 3. With `--output json` standard output holds JSON only: for one object what the server sent, unchanged.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;

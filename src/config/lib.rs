@@ -10,6 +10,17 @@
 //! 2. A [`ServeConfig`] that passed [`ServeConfig::check`] is complete: nothing in it is looked up elsewhere.
 //! 3. Unknown keys are refused, never ignored.
 
+#![cfg_attr(
+    test,
+    allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_possible_wrap,
+        clippy::cast_sign_loss,
+        clippy::needless_pass_by_value,
+        reason = "test data is small, and test doubles take what their traits give"
+    )
+)]
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -434,7 +445,7 @@ impl ServeConfig {
 }
 
 /// Reads a `peer_secret_file`. The error names the file and never quotes it.
-pub(crate) fn read_peer_secret(path: &std::path::Path) -> Result<PeerSecrets, String> {
+pub fn read_peer_secret(path: &std::path::Path) -> Result<PeerSecrets, String> {
     PeerSecrets::read_file(path).map_err(|why| format!("{} {why}", path.display()))
 }
 
