@@ -8,10 +8,10 @@
 use std::path::Path;
 
 use super::check::{CACHE_BYTES, MEMTABLE_BYTES, manifest, read_file};
-use punctual_config::ServeConfig;
-use punctual_node::{DataDir, DataDirError, own_address};
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;
+use punctual_config::ServeConfig;
+use punctual_node::{DataDir, DataDirError, own_address};
 use punctual_raft::sole_member;
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksMemory, RocksStore};

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Incoming, RestoreError, check, list, manifest, restore};
-use punctual_config::ServeConfig;
-use punctual_node::{DataDir, DataDirError};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantId;
 use punctual_base::time::{Millis, Timestamp};
+use punctual_config::ServeConfig;
 use punctual_model::command::admin::{AdminCommand, PutTenant, TakeOffice};
 use punctual_model::command::{Actor, Batch, Command, Envelope, Expect, codec};
 use punctual_model::tenant::TenantSpec;
+use punctual_node::{DataDir, DataDirError};
 use punctual_rocks::log::RocksLog;
 use punctual_rocks::{RocksMemory, RocksStore};
 use punctual_state::backup::archive::Packing;

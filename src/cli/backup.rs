@@ -13,11 +13,11 @@ use super::progress::Progress;
 use super::serve::secrets_of_environment;
 use super::store;
 use punctual_backup::{Found, Incoming, Restored, check, list, restore};
-use punctual_config::{Overrides, ServeConfig};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_base::time::Clock;
 use punctual_base::width;
+use punctual_config::{Overrides, ServeConfig};
 use punctual_state::backup::manifest::Manifest;
 use punctual_state::backup::renew::Held;
 

@@ -11,11 +11,11 @@ use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
-use punctual_import::holidays;
 use punctual_base::rt::SystemClock;
 use punctual_base::text;
 use punctual_base::time::Clock;
 use punctual_client::{Answer, Client, Error};
+use punctual_import::holidays;
 use punctual_wire::{Calendar, Move, Moves, Schedule};
 
 /// Verbs of `calendar`.

@@ -12,9 +12,9 @@ use super::failure::Failure;
 use super::import::now;
 use super::occurrence::shown;
 use super::output::Output;
+use punctual_calendar::{COUNT_MAX, ZoneData};
 use punctual_compare::{Comparison, Question, Side, compare};
 use punctual_crontab::{Job, Plan};
-use punctual_calendar::{COUNT_MAX, ZoneData};
 use punctual_wire::Instant;
 
 /// Differences shown for a line of a crontab.

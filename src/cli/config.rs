@@ -7,9 +7,9 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::serve::{Settings, warnings};
-use punctual_node;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock;
+use punctual_node;
 
 /// Verbs of `config`; both take what `serve` takes.
 #[derive(Debug, Subcommand)]

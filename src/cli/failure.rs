@@ -2,8 +2,8 @@
 
 use std::ffi::OsString;
 
-use punctual_config::ConfigError;
 use punctual_client::Error;
+use punctual_config::ConfigError;
 
 use super::exit::Code;
 

@@ -370,7 +370,7 @@ pub(super) mod testing {
 
     /// Collects what is printed.
     #[derive(Clone, Default)]
-    pub(in crate) struct Pages(Arc<Mutex<Vec<u8>>>);
+    pub(crate) struct Pages(Arc<Mutex<Vec<u8>>>);
 
     impl Write for Pages {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -384,12 +384,12 @@ pub(super) mod testing {
     }
 
     impl Pages {
-        pub(in crate) fn text(&self) -> String {
+        pub(crate) fn text(&self) -> String {
             String::from_utf8(self.0.lock().clone()).unwrap()
         }
     }
 
-    pub(in crate) fn captured(format: Format, color: bool) -> (Output, Pages, Pages) {
+    pub(crate) fn captured(format: Format, color: bool) -> (Output, Pages, Pages) {
         let (out, err) = (Pages::default(), Pages::default());
         let output = Output::new(format, color, Box::new(out.clone()), Box::new(err.clone()));
         (output, out, err)

@@ -10,9 +10,9 @@ use clap::{Args, ValueEnum};
 use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
+use punctual_base::record::rehearsal;
 use punctual_config::{ClockMode, Loaded, LogFormat, Overrides, ServeConfig, reference};
 use punctual_node;
-use punctual_base::record::rehearsal;
 use punctual_raft::net::PeerSecrets;
 
 /// What `serve` is given.

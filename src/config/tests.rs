@@ -6,7 +6,9 @@ use super::keys::keys;
 use super::*;
 
 fn repo(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(path)
 }
 
 fn problems(text: &str) -> Vec<String> {

@@ -7,10 +7,10 @@ mod list;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use punctual_crontab::{MONTHS, WEEKDAYS};
 use punctual_base::limits;
 use punctual_base::time::Timestamp;
 use punctual_base::time::date::{CivilDate, civil_from_days, days_from_civil};
+use punctual_crontab::{MONTHS, WEEKDAYS};
 
 /// Days since 1970-01-01.
 type Days = BTreeSet<i64>;

@@ -8,8 +8,8 @@ use super::account::{Account, Draft};
 use super::field::{self, Bounds, Values};
 use super::tree::Node;
 use super::{Entry, Objection};
-use punctual_crontab::{MONTHS, WEEKDAYS};
 use punctual_base::limits;
+use punctual_crontab::{MONTHS, WEEKDAYS};
 
 const KIND: &str = "kubernetes-job";
 /// With these a Job counts failures in a way that attempts of the whole Job cannot.

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::account::{Account, Draft, Lines};
 use super::{Context, Entry, Fate, Objection, on_calendar};
-use punctual_crontab::KIND;
 use punctual_base::time::Millis;
 use punctual_client::worker::process::USER_LABEL;
+use punctual_crontab::KIND;
 use punctual_wire::Span;
 use units::Unit;
 

@@ -12,7 +12,6 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use punctual_config::{ClockMode, ServeConfig};
 use crate::certificates::Certificates;
 use crate::clock::clock_of;
 use crate::disk;
@@ -32,6 +31,7 @@ use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
 use punctual_base::width;
 use punctual_client::worker::Shutdown;
+use punctual_config::{ClockMode, ServeConfig};
 use punctual_console::Console;
 use punctual_leader::clock::{KeptClock, NothingKept};
 use punctual_leader::peer_clocks::MeasuredClocks;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use punctual_config::{ClockMode, ServeConfig};
 use crate::DataDir;
 use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Millis, Timestamp};
+use punctual_config::{ClockMode, ServeConfig};
 use punctual_leader::clock::has_begun;
 use punctual_model::command::codec;
 use punctual_rocks::log::RocksLog;

@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::resources::free_bytes;
-use punctual_config::ServeConfig;
 use punctual_api::disk::Space;
 use punctual_base::width;
+use punctual_config::ServeConfig;
 use punctual_raft::Consensus;
 use punctual_rocks::RocksMemory;
 

@@ -19,7 +19,6 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use punctual_config::ServeConfig;
 use punctual_api::Api;
 use punctual_api::access::Credential;
 use punctual_api::call;
@@ -33,6 +32,7 @@ use punctual_client::worker::{
     self, Drain, Handler as _, LeaseCalls, Outcome, Settings, Shutdown, Work, Worker,
 };
 use punctual_client::{Client, Error, Options, Request, Response, Transport, TransportError};
+use punctual_config::ServeConfig;
 use punctual_raft::Consensus;
 use punctual_wire::{
     Claim, ClaimResult, HttpCall, RenewLeases, ReportLeases, ReportResults, Warning,

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt;
 use std::sync::{Arc, Weak};
 
-use punctual_config::ServeConfig;
 use crate::certificates::Certificates;
 use crate::settings::{members, own_address};
 use crate::stop::{end_process_refused, end_process_taken, own_command};
 use crate::{DataDir, NodeError};
 use punctual_base::rt::{AbortOnDrop, Runtime};
+use punctual_config::ServeConfig;
 use punctual_raft::net::{Presence, Refusal, Refusals, Standing, TcpTransport, introduce};
 use punctual_raft::{Consensus, NodeAddress, TokioNode, drawn_id, name_of};
 use punctual_state::replica::Replica;

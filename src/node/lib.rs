@@ -40,12 +40,12 @@ mod upkeep;
 pub use data_dir::{DataDir, DataDirError};
 pub use settings::own_address;
 
-use punctual_config::{Problem, ServeConfig};
 use certificates::Certificates;
 use punctual_api::access::{Credential, FirstToken};
 use punctual_base::fault::Fault;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
+use punctual_config::{Problem, ServeConfig};
 use punctual_store::log::identity::ClaimError;
 
 /// Why a node did not start, or stopped by itself. The text says what to do.

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-use punctual_config::LogFormat;
 use punctual_base::time::{Clock, Millis};
+use punctual_config::LogFormat;
 
 const LINES: u32 = 5;
 const WINDOW: Millis = Millis::secs(60);

@@ -10,9 +10,9 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, registry};
 
-use punctual_config::{LogConfig, LogFormat};
 use crate::log_lines::LogLines;
 use punctual_base::rt::SystemClock;
+use punctual_config::{LogConfig, LogFormat};
 
 /// Installs the process's logger. A second call changes nothing.
 ///

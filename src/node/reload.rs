@@ -11,8 +11,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::NodeError;
 use super::certificates::Certificates;
-use punctual_config::ServeConfig;
 use punctual_base::rt::{AbortOnDrop, Runtime, blocking};
+use punctual_config::ServeConfig;
 use punctual_raft::net::PeerSecrets;
 
 /// Keeps SIGHUP pending until [`on_hangup`]. A start can take long, and by default the signal would end the process.

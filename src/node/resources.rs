@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use punctual_config::ServeConfig;
 use crate::NodeError;
+use punctual_config::ServeConfig;
 use punctual_raft::net::CONNECTIONS_MAX as PEER_CONNECTIONS_MAX;
 use punctual_rocks::RocksMemory;
 use punctual_rocks::log::RocksLog;

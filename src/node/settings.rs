@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use punctual_config::{PeerConfig, ServeConfig};
 use punctual_api::ApiConfig;
 use punctual_api::access::Login;
 use punctual_api::server::ServerConfig;
 use punctual_base::time::Millis;
 use punctual_base::width;
+use punctual_config::{PeerConfig, ServeConfig};
 use punctual_leader::LeaderSettings;
 use punctual_leader::clock::ClockBounds;
 use punctual_raft::{NodeAddress, RaftSettings};

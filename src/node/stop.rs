@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use punctual_config::ServeConfig;
 use crate::NodeError;
 use punctual_base::fault::Fault;
+use punctual_config::ServeConfig;
 use punctual_raft::StopHook;
 use punctual_raft::net::Refusal;
 use punctual_store::log::diverged;

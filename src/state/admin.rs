@@ -50,7 +50,7 @@ impl Apply for TakeOffice {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         if context.term < context.state.cluster.office_term {
-            return Ok(Err(Refusal::NotInOffice));
+            return Err(Refusal::NotInOffice.into());
         }
         let (now, term) = (context.now, context.term);
         let cluster = context.cluster_mut();
@@ -59,7 +59,7 @@ impl Apply for TakeOffice {
         if !planted("election_ends_leases") {
             cluster.took_office_at = now;
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 
@@ -77,7 +77,7 @@ impl Apply for CorrectClock {
         if cluster.retiming {
             cluster.corrections.push(now, self.offset);
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 
@@ -100,7 +100,7 @@ impl Apply for AdvanceWatermarks {
                 *from = at;
             }
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 
@@ -134,7 +134,7 @@ impl Apply for AdvanceRetention {
             forget(context, tenant, id)?;
         }
         operations::forget_old(context, KEPT_MAX);
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 
@@ -173,7 +173,7 @@ impl Apply for PutSettings {
         });
         if release.is_none() && base.is_none() {
             let revision = present.revision;
-            return Ok(Ok(written(Written::Unchanged, revision)));
+            return Ok(written(Written::Unchanged, revision));
         }
         let revision = context.revision();
         let cluster = context.cluster_mut();
@@ -185,7 +185,7 @@ impl Apply for PutSettings {
         }
         cluster.revision = revision;
         context.audit(NO_TENANT, "settings.put", "cluster".to_owned())?;
-        Ok(Ok(written(Written::Updated, revision)))
+        Ok(written(Written::Updated, revision))
     }
 }
 
@@ -206,7 +206,7 @@ impl Apply for RaiseLevel {
                 cluster.id = self.cluster_id;
             }
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 

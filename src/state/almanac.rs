@@ -80,22 +80,17 @@ impl Apply for PutCalendar {
     fn reads(&self, _: &mut Rows<'_>) {}
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let (name, revision) = (self.id.as_str(), context.revision());
         let mut versions = context.state.almanac.versions(tenant, name).to_vec();
-        if let Err(refusal) = checks::expect(self.expect, versions.first().map(|v| v.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, versions.first().map(|v| v.revision))?;
         let used: Option<CalendarUse> =
             context.get(Family::Meta, &keys::calendar_use(tenant, name))?;
         let target = format!("{}/{name}", self.tenant);
         let (spec, generation, written) = match (&self.spec, versions.first(), used) {
-            (None, None, _) => return Ok(Err(Refusal::CalendarNotFound)),
+            (None, None, _) => return Err(Refusal::CalendarNotFound.into()),
             (None, _, Some(CalendarUse { schedules })) => {
-                return Ok(Err(Refusal::CalendarInUse { schedules }));
+                return Err(Refusal::CalendarInUse { schedules }.into());
             }
             (None, ..) => {
                 remove(context, tenant, name);
@@ -108,7 +103,7 @@ impl Apply for PutCalendar {
             (Some(spec), Some(latest), _) => (spec, latest.generation + 1, Written::Updated),
             (Some(spec), None, _) => match has_room(&context.state.almanac, tenant) {
                 Ok(()) => (spec, 1, Written::Created),
-                Err(refusal) => return Ok(Err(refusal)),
+                Err(refusal) => return Err(refusal.into()),
             },
         };
         let version = CalendarVersion {
@@ -178,7 +173,7 @@ impl Apply for PutZones {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let former = context.state.almanac.zones.active.clone();
         if self.seen != former.as_ref().map(|v| v.revision).unwrap_or_default() {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         }
         if former.as_ref().is_some_and(|v| v.release == self.release) {
             return wrote(Written::Unchanged, self.seen);
@@ -201,5 +196,5 @@ impl Apply for PutZones {
 }
 
 const fn wrote(written: Written, revision: Revision) -> Verdict {
-    Ok(Ok(Outcome::Written { written, revision }))
+    Ok(Outcome::Written { written, revision })
 }

@@ -74,8 +74,35 @@ pub fn apply_batch(
     })
 }
 
-/// What a command answers: a fault stops the node, a refusal changed nothing.
-pub type Verdict = Result<Result<Outcome, Refusal>, Fault>;
+/// The result of applying one command.
+pub(crate) type Verdict = Result<Outcome, ApplyError>;
+
+/// Why a command has no outcome.
+#[derive(Debug)]
+pub(crate) enum ApplyError {
+    /// The command is rejected. It must not have changed anything.
+    Rejected(Refusal),
+    /// The store failed or an invariant is broken. The node stops.
+    Fault(Fault),
+}
+
+impl From<Refusal> for ApplyError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Rejected(refusal)
+    }
+}
+
+impl From<ControlRefusal> for ApplyError {
+    fn from(refusal: ControlRefusal) -> Self {
+        Self::Rejected(refusal.into())
+    }
+}
+
+impl From<Fault> for ApplyError {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
+}
 
 /// What the state machine knows of a command. The compiler asks for each, but for the weight.
 pub(super) trait Apply {
@@ -94,8 +121,14 @@ pub(super) trait Apply {
     /// Carries it out.
     ///
     /// # Errors
-    /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+    /// A rejection, or a [`Fault`], after which nothing of the entry is written.
     fn apply(&self, context: &mut Context<'_>) -> Verdict;
+
+    /// Applies it as a step of another command. That command may already have changed the state, so it must handle a
+    /// rejection itself instead of passing it on with `?`.
+    fn try_apply(&self, context: &mut Context<'_>) -> Result<Result<Outcome, Refusal>, Fault> {
+        separate(self.apply(context))
+    }
 }
 
 /// Makes [`body`] of the table of commands.
@@ -124,7 +157,7 @@ pub fn weight(command: &Command) -> usize {
 fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outcome, Fault> {
     let command = body(&envelope.command);
     if let Command::Admin(AdminCommand::TakeOffice(_)) = envelope.command {
-        return Ok(settle(command.apply(context)?));
+        return settle(command.apply(context));
     }
     if context.state.cluster.office_term != context.term && !planted("deposed_leader_writes") {
         return Ok(Outcome::Refused(Refusal::NotInOffice));
@@ -135,7 +168,7 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
         command,
     ) {
         Some(refusal) => Ok(Outcome::Refused(refusal)),
-        None => guarded(context, edited_by(&envelope.command), command).map(settle),
+        None => settle(guarded(context, edited_by(&envelope.command), command)),
     };
     let Some(key) = envelope.idempotency else {
         return carry_out(context);
@@ -151,8 +184,17 @@ fn apply_envelope(context: &mut Context<'_>, envelope: &Envelope) -> Result<Outc
     Ok(outcome)
 }
 
-fn settle(result: Result<Outcome, Refusal>) -> Outcome {
-    result.unwrap_or_else(Outcome::Refused)
+/// Separates a rejection, which the caller handles, from a fault, which it passes on.
+pub(crate) fn separate(verdict: Verdict) -> Result<Result<Outcome, Refusal>, Fault> {
+    match verdict {
+        Ok(outcome) => Ok(Ok(outcome)),
+        Err(ApplyError::Rejected(refusal)) => Ok(Err(refusal)),
+        Err(ApplyError::Fault(fault)) => Err(fault),
+    }
+}
+
+fn settle(verdict: Verdict) -> Result<Outcome, Fault> {
+    Ok(separate(verdict)?.unwrap_or_else(Outcome::Refused))
 }
 
 /// The buckets in which an answer may be, newest first.

@@ -37,12 +37,14 @@ impl Apply for PutBrake {
         let (scope, tenant) = (&self.scope, self.tenant(context.state));
         match scope {
             BrakeScope::Queue(id) if context.queue(id).is_none() => {
-                return Ok(Err(Refusal::QueueNotFound));
+                return Err(Refusal::QueueNotFound.into());
             }
-            BrakeScope::Key { .. } if tenant.is_none() => return Ok(Err(Refusal::TenantNotFound)),
+            BrakeScope::Key { .. } if tenant.is_none() => {
+                return Err(Refusal::TenantNotFound.into());
+            }
             _ => {}
         }
-        let answer = |written, revision| Ok(Ok(Outcome::Written { written, revision }));
+        let answer = |written, revision| Ok(Outcome::Written { written, revision });
         let present = context.state.brakes.get(scope);
         if present.map(|row| &row.spec) == self.spec.as_ref() {
             return answer(
@@ -51,16 +53,12 @@ impl Apply for PutBrake {
             );
         }
         let others = width::to_u64(context.state.brakes.len()) - u64::from(present.is_some());
-        if let Err(refusal) = quotas::within(Quota::Brakes, BRAKES.max, others) {
-            return Ok(Err(refusal));
-        }
+        quotas::within(Quota::Brakes, BRAKES.max, others)?;
         if quotas::has_shares(context.state) && present.is_none() {
             let tenants = context.state.brakes.keys().map(tenant_of);
             let room =
                 quotas::within_share_of((Quota::Brakes, BRAKES.max), tenant_of(scope), tenants);
-            if let Err(refusal) = room {
-                return Ok(Err(refusal));
-            }
+            room?;
         }
         let was_slowed = present.is_some_and(|row| row.slowed.is_some());
         let revision = context.revision();

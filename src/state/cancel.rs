@@ -30,22 +30,17 @@ impl Apply for CancelExecution {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         let Some(mut execution) = context.get::<Execution>(Family::Live, &row)? else {
             return answer_final(context, tenant, self);
         };
-        if let Err(refusal) = checks::expect(self.expect, Some(execution.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, Some(execution.revision))?;
         let is_leased = context.state.lease(tenant, &self.id).is_some();
         let did = match (is_leased, self.mode) {
             (false, _) => withdraw(context, execution)?,
             (true, CancelMode::Request) if execution.cancel.is_some() => {
-                return Ok(Ok(Outcome::Cancelled(CancelDid::Requested)));
+                return Ok(Outcome::Cancelled(CancelDid::Requested));
             }
             (true, CancelMode::Request) => {
                 record(context, &mut execution);
@@ -55,16 +50,16 @@ impl Apply for CancelExecution {
         };
         let target = context.execution_name(tenant, &self.id);
         context.audit(tenant, "execution.cancel", target)?;
-        Ok(Ok(Outcome::Cancelled(did)))
+        Ok(Outcome::Cancelled(did))
     }
 }
 
 fn answer_final(context: &Context<'_>, tenant: TenantNo, command: &CancelExecution) -> Verdict {
     let Some((_, _, done)) = context.final_execution(tenant, &command.id)? else {
-        return Ok(Err(Refusal::ExecutionNotFound));
+        return Err(Refusal::ExecutionNotFound.into());
     };
     let did = CancelDid::AlreadyFinal(done.execution.state);
-    Ok(Ok(Outcome::Cancelled(did)))
+    Ok(Outcome::Cancelled(did))
 }
 
 /// Puts the request on record, once.

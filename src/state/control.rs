@@ -74,7 +74,7 @@ pub(super) fn guarded(
     if let Some(name) = edited
         && let Some(row) = Registry(&context.txn).resource(&name)?
     {
-        return Ok(Err(ControlRefusal::Managed(row.collection).into()));
+        return Err(ControlRefusal::Managed(row.collection).into());
     }
     command.apply(context)
 }
@@ -100,7 +100,7 @@ impl Apply for ForceWrite {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let command = self.write.command();
         let answer = body(&command).apply(context)?;
-        if let Ok(Outcome::Written { written, .. } | Outcome::Schedule { written, .. }) = &answer
+        if let Outcome::Written { written, .. } | Outcome::Schedule { written, .. } = &answer
             && *written != Written::Unchanged
             && let Some(name) = edited_by(&command)
             && let Some(mut row) = Registry(&context.txn).resource(&name)?

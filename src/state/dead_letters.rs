@@ -28,10 +28,10 @@ impl Apply for PutDeadLetterLimit {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let Some(queue) = context.queue(&self.queue) else {
-            return Ok(Err(Refusal::QueueNotFound));
+            return Err(Refusal::QueueNotFound.into());
         };
         if limit(context, queue) == self.max {
-            return Ok(Ok(written(Written::Unchanged, context.revision())));
+            return Ok(written(Written::Unchanged, context.revision()));
         }
         if let Some(row) = context.queue_mut(queue) {
             row.dead_letters.get_or_insert_default().max = self.max;
@@ -41,7 +41,7 @@ impl Apply for PutDeadLetterLimit {
             "queue.limit_dead_letters",
             self.queue.to_string(),
         )?;
-        Ok(Ok(written(Written::Updated, context.revision())))
+        Ok(written(Written::Updated, context.revision()))
     }
 }
 
@@ -77,7 +77,7 @@ impl Apply for MaintainDeadLetters {
         if self.all_grouped {
             context.cluster_mut().dead_letters_grouped = true;
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 

@@ -260,20 +260,17 @@ impl Apply for DeleteExecution {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         if context.txn.contains(Family::Live, &row)? {
-            return Ok(Err(Refusal::NotFinal));
+            return Err(Refusal::NotFinal.into());
         }
         let Some((class, bucket, done)) = context.final_execution(tenant, &self.id)? else {
-            return Ok(Err(Refusal::ExecutionNotFound));
+            return Err(Refusal::ExecutionNotFound.into());
         };
         let state = done.execution.state;
         if self.dead_only && state != ExecutionState::DeadLettered {
-            return Ok(Err(Refusal::NotDeadLettered { state }));
+            return Err(Refusal::NotDeadLettered { state }.into());
         }
         erase_final(context, &done, (class, bucket))?;
         let target = context.execution_name(tenant, &self.id);
@@ -282,10 +279,10 @@ impl Apply for DeleteExecution {
             false => "execution.delete",
         };
         context.audit(tenant, action, target)?;
-        Ok(Ok(Outcome::Written {
+        Ok(Outcome::Written {
             written: Written::Deleted,
             revision: context.revision(),
-        }))
+        })
     }
 }
 

@@ -44,7 +44,7 @@ impl Apply for ExpireLeases {
                 done = done.saturating_add(1);
             }
         }
-        Ok(Ok(Outcome::Processed { done }))
+        Ok(Outcome::Processed { done })
     }
 }
 
@@ -83,7 +83,7 @@ impl Apply for RevokeLeases {
             end(context, item, how)?;
             done = done.saturating_add(1);
         }
-        Ok(Ok(Outcome::Processed { done }))
+        Ok(Outcome::Processed { done })
     }
 }
 

@@ -53,7 +53,7 @@ impl Apply for PutFeed {
         let feed = &mut context.state.feed;
         if feed.retention == self.retention {
             let written = Written::Unchanged;
-            return Ok(Ok(Outcome::Written { written, revision }));
+            return Ok(Outcome::Written { written, revision });
         }
         if feed.retention.is_none() || self.retention.is_none() {
             *feed = FeedState {
@@ -65,7 +65,7 @@ impl Apply for PutFeed {
         store(context)?;
         context.audit(NO_TENANT, "settings.put", "feed".to_owned())?;
         let written = Written::Updated;
-        Ok(Ok(Outcome::Written { written, revision }))
+        Ok(Outcome::Written { written, revision })
     }
 }
 

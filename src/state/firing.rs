@@ -42,24 +42,24 @@ impl Apply for FireOccurrences {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let Some((schedule, mut status)) = schedules::load(context, self.tenant, &self.id)? else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         let read = schedules::seen(&schedule, &status);
         let sound = schedules::leads_on(&self.plan, Some(read))
             && steps::lie_between(read.cursor, &self.steps, self.plan.cursor);
         let is_stale = (self.seen != read || !sound) && !planted("occurrence_fired_twice");
         if status.state != ScheduleState::Active || is_stale {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         }
         schedules::disarm(context, &schedule, &mut status);
         status.catching_up = self.catching_up;
         let decided = steps::decide(context, &schedule, &mut status, &self.steps)?;
         schedules::follow(context, &schedule, &mut status, &self.plan);
         schedules::store_status(context, &schedule, &status)?;
-        Ok(Ok(Outcome::Fired {
+        Ok(Outcome::Fired {
             created: decided.created,
             skipped: decided.skipped,
-        }))
+        })
     }
 }
 
@@ -74,15 +74,12 @@ impl Apply for TriggerSchedule {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let Some((schedule, mut status)) = schedules::load(context, tenant, &self.id)? else {
-            return Ok(Err(Refusal::ScheduleNotFound));
+            return Err(Refusal::ScheduleNotFound.into());
         };
         if matches!(status.state, ScheduleState::Completed { .. }) {
-            return Ok(Err(Refusal::ScheduleCompleted));
+            return Err(Refusal::ScheduleCompleted.into());
         }
         let policy = OverlapPolicy {
             policy: self.overlap.unwrap_or(schedule.spec.overlap.policy),
@@ -90,7 +87,7 @@ impl Apply for TriggerSchedule {
         };
         let buffered = match overlap::judge(policy, &status) {
             Ok(buffered) => buffered,
-            Err(blocker) => return Ok(Err(Refusal::Overlap { blocker })),
+            Err(blocker) => return Err(Refusal::Overlap { blocker }.into()),
         };
         let mut template = schedule.spec.template.clone();
         if let Some(payload) = &self.payload {
@@ -116,10 +113,7 @@ impl Apply for TriggerSchedule {
             buffered,
             awaited: None,
         };
-        let execution = match executions::create(context, new)? {
-            Ok(execution) => execution,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let execution = executions::create(context, new)??;
         status.open.push(execution.clone());
         if buffered {
             overlap::enter(context, &schedule, &mut status, policy)?;
@@ -127,11 +121,11 @@ impl Apply for TriggerSchedule {
         schedules::store_status(context, &schedule, &status)?;
         let target = schedules::target(&self.tenant, &self.id);
         context.audit(tenant, "schedule.trigger", target)?;
-        Ok(Ok(Outcome::Submitted {
+        Ok(Outcome::Submitted {
             written: Written::Created,
             tenant,
             execution,
-        }))
+        })
     }
 }
 

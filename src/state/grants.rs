@@ -54,7 +54,7 @@ impl Apply for GrantLeases {
                 },
             });
         }
-        Ok(Ok(Outcome::Granted(results)))
+        Ok(Outcome::Granted(results))
     }
 }
 

@@ -6,7 +6,7 @@
 //! 1. A step counts once: it is compared and swapped on the number of steps before it.
 //! 2. Where an item cannot be dealt with yet, the step ends in front of it: nothing is left out.
 
-use crate::apply::{Apply, Verdict};
+use crate::apply::{Apply, Verdict, separate};
 use crate::context::{Caller, Context};
 use crate::control::{edited_by_item, guarded};
 use crate::prefetch::Rows;
@@ -31,13 +31,8 @@ impl Apply for CreateOperation {
     fn reads(&self, _: &mut Rows<'_>) {}
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        if let Err(refusal) = has_room(&context.state.operations, tenant) {
-            return Ok(Err(refusal));
-        }
+        let tenant = context.tenant(&self.tenant)?;
+        has_room(&context.state.operations, tenant)?;
         forget_old(context, KEPT_MAX - 1);
         let id = OperationId(context.revision());
         context.put_operation(Operation {
@@ -67,7 +62,7 @@ impl Apply for CreateOperation {
             target = format!("{target} {}", self.spec.summary());
         }
         context.audit(tenant, "operation.create", target)?;
-        Ok(Ok(written(Written::Created, id)))
+        Ok(written(Written::Created, id))
     }
 }
 
@@ -119,16 +114,16 @@ impl Apply for SteerOperation {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let Some(mut row) = context.state.operations.get(&self.operation).cloned() else {
-            return Ok(Err(Refusal::OperationNotFound));
+            return Err(Refusal::OperationNotFound.into());
         };
         let (state, action) = match (self.to, &row.state) {
             (Steer::Abort, OperationState::Aborted { .. })
             | (Steer::Pause, OperationState::Paused(_))
             | (Steer::Resume, OperationState::Running) => {
-                return Ok(Ok(written(Written::Unchanged, row.id)));
+                return Ok(written(Written::Unchanged, row.id));
             }
             (_, OperationState::Done { .. } | OperationState::Aborted { .. }) => {
-                return Ok(Err(Refusal::OperationEnded));
+                return Err(Refusal::OperationEnded.into());
             }
             (Steer::Pause, _) => {
                 let by = context.caller.actor.as_str().to_owned();
@@ -153,7 +148,7 @@ impl Apply for SteerOperation {
         let (tenant, id) = (row.tenant, row.id);
         context.put_operation(row);
         audit(context, action, tenant, id)?;
-        Ok(Ok(written(Written::Updated, id)))
+        Ok(written(Written::Updated, id))
     }
 }
 
@@ -187,7 +182,7 @@ impl Apply for StepOperation {
         let fits = self.items.len() <= items_max(context.state.cluster.level());
         let is_next = |row: &&Operation| row.goes_on(context.now) && row.steps == self.seen && fits;
         let Some(row) = row.filter(is_next) else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         let caller = Caller {
             actor: row.by.clone(),
@@ -211,10 +206,10 @@ impl Apply for StepOperation {
             && dealt.waits_for.is_some()
             && present.is_some_and(|row| row.waits_for == dealt.waits_for)
         {
-            return Ok(Ok(Outcome::Processed { done }));
+            return Ok(Outcome::Processed { done });
         }
         let Some(row) = context.operation_mut(self.operation) else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         row.steps += 1;
         row.done += u64::from(dealt.done);
@@ -230,7 +225,7 @@ impl Apply for StepOperation {
             }
         }
         row.waits_for = dealt.waits_for;
-        Ok(Ok(Outcome::Processed { done }))
+        Ok(Outcome::Processed { done })
     }
 }
 
@@ -262,7 +257,7 @@ struct Dealt {
 fn deal_with(context: &mut Context<'_>, items: &[OperationItem]) -> Result<Dealt, Fault> {
     let mut dealt = Dealt::default();
     for item in items {
-        match guarded(context, edited_by_item(item), body(item))? {
+        match separate(guarded(context, edited_by_item(item), body(item)))? {
             Ok(_) => dealt.done += 1,
             Err(refusal) if passes(&refusal) => {
                 dealt.waits_for = Some(refusal);

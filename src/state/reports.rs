@@ -52,7 +52,7 @@ impl Apply for ReportLeases {
                 None => repeats.answer(context, &self.worker, item)?,
             });
         }
-        Ok(Ok(Outcome::Reported(results)))
+        Ok(Outcome::Reported(results))
     }
 }
 

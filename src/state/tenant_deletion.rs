@@ -83,26 +83,21 @@ impl Apply for DeleteTenant {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let no = context.tenant(&self.tenant).unwrap_or(NO_TENANT);
         let Some(row) = context.state.tenants.get(&no).cloned() else {
-            return Ok(Err(Refusal::TenantNotFound));
+            return Err(Refusal::TenantNotFound.into());
         };
         if no == TenantNo::DEFAULT {
-            return Ok(Err(Refusal::Protected));
+            return Err(Refusal::Protected.into());
         }
         if let Some(OperationId(revision)) = row.deletion {
             let written = Written::Existing;
-            return Ok(Ok(Outcome::Written { written, revision }));
+            return Ok(Outcome::Written { written, revision });
         }
-        if let Err(refusal) = checks::expect(self.expect, Some(row.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, Some(row.revision))?;
         if let Some(managed) = Registry(&context.txn).any_of(&self.tenant)? {
-            return Ok(Err(ControlRefusal::TenantManaged(managed).into()));
+            return Err(ControlRefusal::TenantManaged(managed).into());
         }
         let used = context.state.usage.get(&no).copied().unwrap_or_default();
         let begun = operation(self, used.schedules.saturating_add(used.open)).apply(context)?;
-        if begun.is_err() {
-            return Ok(begun);
-        }
         let (id, now) = (OperationId(context.revision()), context.now);
         if let Some(operation) = context.operation_mut(id) {
             operation.deletion = Some(TenantDeletion {
@@ -177,7 +172,7 @@ pub(crate) fn step(context: &mut Context<'_>, mut row: Operation, name: &TenantI
     row.steps += 1;
     row.done += u64::from(done);
     context.put_operation(row);
-    Ok(Ok(Outcome::Processed { done }))
+    Ok(Outcome::Processed { done })
 }
 
 /// Removes one thing, if there is one. `cursor` is the key of the one before: a search from the beginning would wade through
@@ -196,7 +191,7 @@ fn remove_next(
         .map(|((_, key), _)| key.clone());
     if used.schedules > 0 {
         let Schedule { id, .. } = next_live(context, keys::SCHEDULE, no, cursor)?;
-        let _found_again_if_refused = DeleteSchedule::new(tenant, id, expect).apply(context)?;
+        let _found_again_if_refused = DeleteSchedule::new(tenant, id, expect).try_apply(context)?;
     } else if used.open > 0 {
         let Execution { id, .. } = next_live(context, keys::EXECUTION, no, cursor)?;
         let mode = CancelMode::Now;
@@ -206,7 +201,7 @@ fn remove_next(
             mode,
             expect,
         }
-        .apply(context)?;
+        .try_apply(context)?;
     } else if let Some(key) = key {
         *context.key_mut(no, &key) = KeyState::default();
     } else {

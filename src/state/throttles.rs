@@ -28,26 +28,21 @@ impl Apply for PutThrottle {
     fn reads(&self, _: &mut Rows<'_>) {}
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let owner = match owner_of(context, &self.scope) {
-            Ok(owner) => owner,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let owner = owner_of(context, &self.scope)?;
         let mut row = in_force(context, &self.scope);
         let ramp = self.spec.and(row.ramp);
         if (row.spec, row.ramp) == (self.spec, ramp) {
-            return Ok(Ok(written(Written::Unchanged, Revision::default())));
+            return Ok(written(Written::Unchanged, Revision::default()));
         }
         if row.spec.and_then(|spec| spec.rate) != self.spec.and_then(|spec| spec.rate) {
             row.rate_tat_ns = 0;
         }
         (row.spec, row.ramp) = (self.spec, ramp);
-        if let Err(refusal) = replace(context, row) {
-            return Ok(Err(refusal));
-        }
+        replace(context, row)?;
         let (noun, name) = self.scope.words();
         context.audit(owner, &format!("{noun}.throttle"), name)?;
         review(context);
-        Ok(Ok(written(Written::Updated, context.revision())))
+        Ok(written(Written::Updated, context.revision()))
     }
 }
 

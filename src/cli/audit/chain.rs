@@ -20,7 +20,7 @@ use punctual_wire::{AuditLink, LinkedRecord};
 
 /// What `audit verify` is given.
 #[derive(Debug, Args)]
-pub(in crate) struct Verify {
+pub(crate) struct Verify {
     /// Check a file written by `audit export` instead of a server.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,

@@ -23,7 +23,7 @@ const OWNER: &str = "conformance";
 #[command(after_help = "\
 Your program is started with PUNCTUAL_SERVER in its environment, and serves one provider of any name. One job,
 punctual-test-…, is created, enabled and deleted there: give it harmless work.")]
-pub(in crate) struct Test {
+pub(crate) struct Test {
     /// A job definition that the provider accepts, as JSON.
     #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 1 1 *"}"#)]
     spec: Value,
@@ -85,7 +85,7 @@ struct Play<'a> {
     fence: u64,
 }
 
-pub(in crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
+pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
     let mut tasks = JoinSet::new();
     let (sender, requests) = mpsc::channel(64);
     let url = server::serve(0, sender, &mut tasks)

@@ -16,11 +16,11 @@ use super::providers;
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
-use punctual_import::manifests::quote;
 use punctual_api::control::inherited::spell_out;
 use punctual_api::control::manifest::SET_BY_SERVER;
 use punctual_api::convert::json::is_readable;
 use punctual_client::{Call, Client, Error, Method};
+use punctual_import::manifests::quote;
 use punctual_model::control::{NATIVE, ResourceName};
 use punctual_wire::{Json, Manifest, ResourceKind, system};
 
@@ -32,7 +32,7 @@ type Fields = BTreeMap<String, Json>;
 type Outdated = BTreeMap<String, Fields>;
 
 #[derive(Debug, Args)]
-pub(in crate) struct Export {
+pub(crate) struct Export {
     /// Output directory. Existing files are never overwritten.
     dir: PathBuf,
     /// Export this collection's manifests instead of the unmanaged objects.

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
-use punctual_import::manifests::{self, Document};
 use punctual_api::control::manifest::Checker;
 use punctual_api::control::schema::json_schema;
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp};
 use punctual_calendar::ZoneData;
+use punctual_import::manifests::{self, Document};
 use punctual_model::control::{ResourceKind, ResourceName};
 use punctual_wire::{FieldError, Manifest, ProviderSpec};
 

@@ -17,13 +17,13 @@ use punctual_wire::{
 };
 
 #[derive(Debug, Args)]
-pub(in crate) struct Which {
+pub(crate) struct Which {
     /// Resource kind and name, such as Schedule/billing/close-day.
     resource: String,
 }
 
 #[derive(Debug, Args)]
-pub(in crate) struct Steering {
+pub(crate) struct Steering {
     #[command(flatten)]
     which: Which,
     /// Reason, recorded in the audit log.
@@ -32,7 +32,7 @@ pub(in crate) struct Steering {
 }
 
 #[derive(Debug, Args)]
-pub(in crate) struct Selection {
+pub(crate) struct Selection {
     /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
@@ -44,7 +44,7 @@ pub(in crate) struct Selection {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate) enum Drift {
+pub(crate) enum Drift {
     /// List the resources that are not in sync.
     #[command(alias = "ls")]
     List {
@@ -69,7 +69,7 @@ pub(in crate) enum Drift {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate) enum Quarantine {
+pub(crate) enum Quarantine {
     /// List quarantined resources and the reasons.
     #[command(alias = "ls")]
     List(Selection),
@@ -78,7 +78,7 @@ pub(in crate) enum Quarantine {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate) enum Health {
+pub(crate) enum Health {
     /// Show whether resources match their manifests.
     #[command(name = "health")]
     Show {

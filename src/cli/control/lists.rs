@@ -30,7 +30,7 @@ pub(super) async fn all<T>(
 }
 
 #[derive(Debug, Args)]
-pub(in crate) struct Listing {
+pub(crate) struct Listing {
     /// Filter by collection.
     #[arg(long, short, value_name = "NAME")]
     collection: Option<String>,
@@ -39,7 +39,7 @@ pub(in crate) struct Listing {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate) enum Plans {
+pub(crate) enum Plans {
     /// List plans, newest first.
     List(Listing),
     /// Show a plan and all of its changes.
@@ -99,7 +99,7 @@ impl Plans {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate) enum Resources {
+pub(crate) enum Resources {
     /// List managed resources by kind and name.
     List(Listing),
     /// Show a resource and its manifest.
@@ -181,7 +181,7 @@ impl Resources {
 }
 
 #[derive(Debug, Subcommand)]
-pub(in crate) enum Policies {
+pub(crate) enum Policies {
     /// List policies, including versions that take effect later.
     List(PageArgs),
     /// Show how a policy would have judged the most recent plans.

@@ -17,16 +17,16 @@ use super::{applied, providers, told};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
-use punctual_crontab::{self, Dialect, Flavour, Options, UserColumn};
 use punctual_base::time::Millis;
 use punctual_client::Client;
+use punctual_crontab::{self, Dialect, Flavour, Options, UserColumn};
 use punctual_model::control::NATIVE;
 use punctual_wire::{
     CreatePlan, Json, Manifest, PlanStatus, ProviderSpec, ProviderType, ResourceKind,
 };
 
 #[derive(Debug, Args)]
-pub(in crate) struct Move {
+pub(crate) struct Move {
     /// YAML file with the manifest of one managed schedule. Only the comments at the top of the file are kept.
     file: PathBuf,
     /// Provider to move to. `native` is Punctual itself.

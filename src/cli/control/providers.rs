@@ -27,7 +27,7 @@ const HEADINGS: [&str; 7] = [
 ];
 
 #[derive(Debug, Subcommand)]
-pub(in crate) enum Providers {
+pub(crate) enum Providers {
     /// List providers and their health.
     #[command(alias = "ls")]
     List(PageArgs),
@@ -99,11 +99,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
 }
 
 impl Providers {
-    pub(in crate) async fn run(
-        self,
-        client: &Client,
-        output: &Output,
-    ) -> Result<Code, Failure> {
+    pub(crate) async fn run(self, client: &Client, output: &Output) -> Result<Code, Failure> {
         let it = match self {
             Self::List(page) => {
                 let fetch = |size, cursor: Option<String>| async move {

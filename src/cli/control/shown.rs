@@ -11,7 +11,7 @@ const MARKDOWN_BYTES: usize = 59_000;
 const LINE_MAX: usize = 400;
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
-pub(in crate) enum Form {
+pub(crate) enum Form {
     #[default]
     Text,
     /// Markdown under 60 kB, with the summary first.

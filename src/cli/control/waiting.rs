@@ -21,7 +21,7 @@ use punctual_wire::{Plan, PlanStatus, ResourceHealth, Span, StepKind, StepPurpos
 const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
-pub(in crate) struct Wait {
+pub(crate) struct Wait {
     /// How long to wait for providers to apply the changes. 0s does not wait.
     #[arg(
         long,

@@ -12,7 +12,7 @@ use punctual_wire::{Execution, Instant};
 
 /// Filters of `execution list`.
 #[derive(Debug, Args)]
-pub(in crate) struct List {
+pub(crate) struct List {
     /// Filter by schedule.
     #[arg(long)]
     schedule: Option<String>,

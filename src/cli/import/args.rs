@@ -15,7 +15,7 @@ use punctual_import::Format;
 
 /// What can be imported. Each shows what would happen, unless --apply is given.
 #[derive(Debug, Subcommand)]
-pub(in crate) enum What {
+pub(crate) enum What {
     /// Import crontabs. Each job line becomes a schedule (crontab -l | punctual import crontab -).
     Crontab(Crontab),
     /// Import systemd timers. Each becomes a schedule that starts its service (systemctl cat backup.timer | punctual import
@@ -40,7 +40,7 @@ pub(in crate) enum What {
 
 /// What every import is given.
 #[derive(Debug, Args)]
-pub(in crate) struct Files {
+pub(crate) struct Files {
     /// Files or directories. `-` is standard input.
     #[arg(required = true, value_name = "FILE")]
     pub(super) paths: Vec<PathBuf>,
@@ -61,7 +61,7 @@ pub(in crate) struct Files {
 
 /// What imports of a machine's commands are given.
 #[derive(Debug, Args)]
-pub(in crate) struct Machine {
+pub(crate) struct Machine {
     /// Time zone for jobs that do not specify one (default: this machine's).
     #[arg(long, value_name = "ZONE")]
     pub(super) time_zone: Option<String>,
@@ -76,7 +76,7 @@ pub(in crate) struct Machine {
 
 /// What `import crontab` is given.
 #[derive(Debug, Args)]
-pub(in crate) struct Crontab {
+pub(crate) struct Crontab {
     #[command(flatten)]
     files: Files,
     #[command(flatten)]

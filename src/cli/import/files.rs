@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::{Crontab, What};
 use crate::body::read_bytes;
 use crate::failure::Failure;
-use punctual_crontab::Flavour;
 use punctual_base::limits;
+use punctual_crontab::Flavour;
 
 /// Files of one import at most.
 const FILES_MAX: usize = 10_000;

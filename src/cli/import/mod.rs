@@ -13,12 +13,12 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::output::Output;
 use super::progress::Progress;
-use punctual_crontab::{self, Job, Known, Plan};
-use punctual_import::{self, Context, Entry, Format, Reading};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_client::{Client, Error};
+use punctual_crontab::{self, Job, Known, Plan};
+use punctual_import::{self, Context, Entry, Format, Reading};
 
 mod args;
 mod files;

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::import::{Earlier, now};
-use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
-use punctual_import::Entry;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_client::{Client, Error, ListFilter, PutCondition};
+use punctual_crontab::{Known, ORIGIN_LABEL, SOURCE_LABEL};
+use punctual_import::Entry;
 use punctual_wire::{PauseSchedule, ResumeSchedule, ScheduleResult};
 
 type Labels = BTreeMap<String, String>;

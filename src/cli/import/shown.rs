@@ -8,10 +8,10 @@ use super::files::Skipped;
 use super::{File, Gone};
 use crate::occurrence::shown;
 use crate::output::Output;
-use punctual_crontab::{Flavour, Plan};
-use punctual_import::{Entry, Fate, Reading};
 use punctual_base::time::Timestamp;
 use punctual_calendar::{Warning, ZoneData};
+use punctual_crontab::{Flavour, Plan};
+use punctual_import::{Entry, Fate, Reading};
 use punctual_wire::{Instant, Rule, ScheduleResult};
 
 /// Times shown of each job.

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Earlier, File, server};
-use punctual_crontab::Known;
 use punctual_client::{Client, Error};
+use punctual_crontab::Known;
 
 pub(super) async fn take_over(
     files: &mut [File],

@@ -28,7 +28,7 @@ Examples:
   punctual schedule put ping --every 1m --get https://example.com/health
   punctual schedule put reminder --at 2027-03-01T09:00:00Z --queue mail --payload '{\"to\": \"ann@example.com\"}'
   punctual schedule get nightly -o json > nightly.json; punctual schedule put copy --file nightly.json")]
-pub(in crate) struct Put {
+pub(crate) struct Put {
     /// Schedule name: lowercase letters, digits, '.', '_' and '-'.
     schedule: String,
     /// Read the schedule from a JSON file. `-` is standard input. Flags override the file.
@@ -54,7 +54,7 @@ Examples:
   punctual schedule set nightly --cron '0 3 * * *'
   punctual schedule set nightly --max-attempts 3 --unset rule.end_at
   punctual schedule set billing --notify-on dead_lettered --notify-post https://hooks.slack.com/services/…")]
-pub(in crate) struct Set {
+pub(crate) struct Set {
     /// Schedule name.
     schedule: String,
     /// Read the changes from a JSON file, where `null` removes a field. `-` is standard input. Flags override the file.

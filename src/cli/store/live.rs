@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::{CACHE_BYTES, MEMTABLE_BYTES, compare_with, failed};
-use punctual_backup::Incoming;
 use crate::args::Connection;
 use crate::block_on;
 use crate::failure::Failure;
+use punctual_backup::Incoming;
 use punctual_base::record::{self, Format};
 use punctual_client::Client;
 use punctual_rocks::{RocksMemory, read_image};

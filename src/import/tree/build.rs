@@ -21,7 +21,7 @@ const COPIED_PER_BYTE: usize = 100;
 
 /// Whose rules a file is read by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate) enum Dialect {
+pub(crate) enum Dialect {
     /// As `kubectl` reads it: the last of two values for a key counts, and unknown tags are ignored.
     Kubectl,
     /// Scalars as in `Kubectl`. Two values for a key are an error, and so is a tag such as CloudFormation's `!Ref`.
@@ -41,16 +41,16 @@ impl Default for AliasBudget {
 }
 
 #[derive(Default)]
-pub(in crate) struct Parsed {
-    pub(in crate) documents: Vec<Node>,
+pub(crate) struct Parsed {
+    pub(crate) documents: Vec<Node>,
     /// The lines of keys whose value is replaced by a later one.
-    pub(in crate) overridden: Vec<usize>,
+    pub(crate) overridden: Vec<usize>,
 }
 
 /// Line and column, and what is wrong there.
 type Mistake = ((usize, usize), String);
 
-pub(in crate) fn parse(
+pub(crate) fn parse(
     text: &str,
     dialect: Dialect,
     budget: &mut AliasBudget,

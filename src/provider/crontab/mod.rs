@@ -19,9 +19,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::{Adapter, sent};
-use punctual_crontab::{Dialect, Flavour, Options, UserColumn};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock as _;
+use punctual_crontab::{Dialect, Flavour, Options, UserColumn};
 use punctual_wire::{Json, Mutation, ProviderJob, SendOutcome, SendResult};
 use text::{Job, Marker, Spec, Text};
 

@@ -25,10 +25,7 @@ impl Apply for PutKey {
     fn reads(&self, _: &mut Rows<'_>) {}
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let present = context.state.keys.get(&(tenant, self.key.clone()));
         let limits = present
             .map(|row| (row.max_leased, row.rate))
@@ -42,7 +39,7 @@ impl Apply for PutKey {
         };
         let is_set = self.max_leased.is_some() || self.rate.is_some();
         if is_set && let Err(refusal) = room_for_key(context.state, tenant, &self.key) {
-            return Ok(Err(refusal));
+            return Err(refusal.into());
         }
         if did != Written::Unchanged {
             let row = context.key_mut(tenant, &self.key);
@@ -55,7 +52,7 @@ impl Apply for PutKey {
             review(context);
         }
         promote(context, tenant, &self.key)?;
-        Ok(Ok(written(did, context.revision())))
+        Ok(written(did, context.revision()))
     }
 }
 
@@ -70,7 +67,7 @@ impl Apply for PromoteParked {
         if let Ok(tenant) = context.tenant(&self.tenant) {
             promote(context, tenant, &self.key)?;
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 

@@ -23,11 +23,9 @@ impl Apply for PutTenant {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let no = context.tenant(&self.tenant).ok();
         let present = no.and_then(|no| context.state.tenants.get(&no));
-        if let Err(refusal) = checks::expect(self.expect, present.map(|row| row.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, present.map(|row| row.revision))?;
         if let Some(row) = present.filter(|row| row.spec == self.spec) {
-            return Ok(Ok(written(Written::Unchanged, row.revision)));
+            return Ok(written(Written::Unchanged, row.revision));
         }
         let revision = context.revision();
         let did = match no {
@@ -43,16 +41,14 @@ impl Apply for PutTenant {
             }
             None => {
                 let count = context.state.tenants.len() as u64;
-                if let Err(refusal) = within(Quota::Tenants, TENANTS_MAX, count) {
-                    return Ok(Err(refusal));
-                }
+                within(Quota::Tenants, TENANTS_MAX, count)?;
                 create_tenant(context, self);
                 Written::Created
             }
         };
         context.audit(NO_TENANT, "tenant.put", self.tenant.to_string())?;
         review(context);
-        Ok(Ok(written(did, revision)))
+        Ok(written(did, revision))
     }
 }
 
@@ -84,19 +80,15 @@ impl Apply for PutQueue {
         let present = context
             .queue(&self.queue)
             .and_then(|no| context.state.queues.get(&no));
-        if let Err(refusal) = checks::expect(self.expect, present.map(|row| row.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, present.map(|row| row.revision))?;
         if let Some(row) = present.filter(|row| row.spec == self.spec) {
-            return Ok(Ok(written(Written::Unchanged, row.revision)));
+            return Ok(written(Written::Unchanged, row.revision));
         }
         let did = if present.is_some() {
             Written::Updated
         } else {
             let count = context.state.queues.len() as u64;
-            if let Err(refusal) = within(Quota::Queues, QUEUES_MAX, count) {
-                return Ok(Err(refusal));
-            }
+            within(Quota::Queues, QUEUES_MAX, count)?;
             Written::Created
         };
         let revision = context.revision();
@@ -114,7 +106,7 @@ impl Apply for PutQueue {
         };
         context.audit(NO_TENANT, "queue.put", self.queue.to_string())?;
         review(context);
-        Ok(Ok(written(did, revision)))
+        Ok(written(did, revision))
     }
 }
 
@@ -128,14 +120,12 @@ impl Apply for DeleteQueue {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let Some(no) = context.queue(&self.queue) else {
-            return Ok(Err(Refusal::QueueNotFound));
+            return Err(Refusal::QueueNotFound.into());
         };
         let revision = context.state.queues.get(&no).map(|row| row.revision);
-        if let Err(refusal) = checks::expect(self.expect, revision) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, revision)?;
         if no == QueueNo::DEFAULT {
-            return Ok(Err(Refusal::Protected));
+            return Err(Refusal::Protected.into());
         }
         let (open, schedules) =
             context
@@ -148,14 +138,14 @@ impl Apply for DeleteQueue {
                     )
                 });
         if open > 0 || schedules > 0 {
-            return Ok(Err(Refusal::QueueInUse { open }));
+            return Err(Refusal::QueueInUse { open }.into());
         }
         context.remove_queue(no);
         context.audit(NO_TENANT, "queue.delete", self.queue.to_string())?;
         review(context);
-        Ok(Ok(Outcome::Written {
+        Ok(Outcome::Written {
             written: Written::Deleted,
             revision: context.revision(),
-        }))
+        })
     }
 }

@@ -46,10 +46,7 @@ impl Apply for SetPause {
     fn reads(&self, _: &mut Rows<'_>) {}
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let found = match find(context, &self.scope) {
-            Ok(found) => found,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let found = find(context, &self.scope)?;
         let (present, revision) = present(context, &found, &self.scope);
         let wanted = self.pause.clone().map(|pause| PauseInfo {
             since: present.as_ref().map_or(context.now, |p| p.since),
@@ -70,23 +67,19 @@ impl Apply for SetPause {
             }),
         };
         if is_same && ramp == throttle.ramp {
-            return Ok(Ok(written(Written::Unchanged, revision)));
+            return Ok(written(Written::Unchanged, revision));
         }
-        if let Err(refusal) = room_for(context.state, &found, &self.scope) {
-            return Ok(Err(refusal));
-        }
+        room_for(context.state, &found, &self.scope)?;
         if ramp != throttle.ramp {
             (throttle.ramp, throttle.ramp_tat_ns) = (ramp, 0);
-            if let Err(refusal) = throttles::replace(context, throttle) {
-                return Ok(Err(refusal));
-            }
+            throttles::replace(context, throttle)?;
         }
         let (noun, target) = self.scope.words();
         let verb = if wanted.is_some() { "pause" } else { "resume" };
         context.audit(found.owner(), &format!("{noun}.{verb}"), target)?;
         set(context, &found, &self.scope, wanted);
         review(context);
-        Ok(Ok(written(Written::Updated, context.revision())))
+        Ok(written(Written::Updated, context.revision()))
     }
 }
 

@@ -37,12 +37,8 @@ impl Apply for PutToken {
         let tokens = &context.state.tokens;
         let present = tokens.get(&self.token).filter(|row| row.holds(now));
         let present = present.map(|row| (row.created_at, row.last_used_at, row.revision));
-        if let Err(refusal) = checks::expect(self.expect, present.map(|(.., revision)| revision)) {
-            return Ok(Err(refusal));
-        }
-        if let Err(refusal) = fits(self, context.state, present.is_none(), now) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, present.map(|(.., revision)| revision))?;
+        fits(self, context.state, present.is_none(), now)?;
         forget_expired(context);
         let revision = context.revision();
         context.put_token(Token {
@@ -57,7 +53,7 @@ impl Apply for PutToken {
             None => Written::Created,
         };
         context.audit(NO_TENANT, "token.put", self.token.to_string())?;
-        Ok(Ok(written(did, revision)))
+        Ok(written(did, revision))
     }
 }
 
@@ -118,7 +114,7 @@ impl Apply for RevokeToken {
         let tokens = &context.state.tokens;
         if !tokens.contains_key(&self.token) {
             let current = Revision::default();
-            return Ok(Err(Refusal::RevisionMismatch { current }));
+            return Err(Refusal::RevisionMismatch { current }.into());
         }
         let is_child = |row: &&Token| row.spec.parent.as_ref() == Some(&self.token);
         let children = tokens.values().filter(is_child).map(|row| row.id.clone());
@@ -127,7 +123,7 @@ impl Apply for RevokeToken {
             context.remove_token(id);
         }
         context.audit(NO_TENANT, "token.revoke", self.token.to_string())?;
-        Ok(Ok(written(Written::Deleted, context.revision())))
+        Ok(written(Written::Deleted, context.revision()))
     }
 }
 
@@ -159,7 +155,7 @@ impl Apply for NoteAccess {
         for worker in self.drained.iter().take(NOTES_MAX) {
             context.audit(NO_TENANT, "worker.drain", worker.to_string())?;
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 

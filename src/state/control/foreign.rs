@@ -296,7 +296,7 @@ impl Apply for SteerResource {
             .reconciliation(&self.resource)?
             .filter(|row| row.watched().is_some())
         else {
-            return Ok(Err(ControlRefusal::NotAtProvider.into()));
+            return Err(ControlRefusal::NotAtProvider.into());
         };
         let observes = self.action == ResourceAction::Reconcile;
         // Any number of events make one observation.
@@ -307,11 +307,11 @@ impl Apply for SteerResource {
                     row.step().is_some() || context.state.lease(open.tenant, &open.id).is_none()
                 })
         {
-            return Ok(Ok(Outcome::Done));
+            return Ok(Outcome::Done);
         }
         let mut machine = Machine::new(&mut row, context.now, context.token);
         if let Err(refusal) = machine.steer(self) {
-            return Ok(Err(refusal.into()));
+            return Err(refusal.into());
         }
         let action = format!("resource.{}", self.action.as_str());
         context.audit(

@@ -85,7 +85,7 @@ impl Apply for PutPlan {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let (registry, now) = (Registry(&context.txn), context.now);
         if !gate::is_current(&self.evaluation, &registry.state()?, now) {
-            return Ok(Err(ControlRefusal::PolicyMoved.into()));
+            return Err(ControlRefusal::PolicyMoved.into());
         }
         let mut plan = ChangePlan {
             frozen: self.frozen.clone(),
@@ -109,7 +109,7 @@ impl Apply for PutPlan {
                         .moved(context.state, &registry.part_from(&former, 0)?)?
                         .is_some() =>
             {
-                return Ok(Err(Refusal::Superseded));
+                return Err(Refusal::Superseded.into());
             }
             Some(former) => {
                 match former.frozen == self.frozen {
@@ -130,9 +130,9 @@ impl Apply for PutPlan {
             &plan,
             unless_denied(&self.evaluation, "plan.create"),
         )?;
-        Ok(Ok(Outcome::Processed {
+        Ok(Outcome::Processed {
             done: plan.parts_stored,
-        }))
+        })
     }
 }
 
@@ -155,7 +155,7 @@ impl Apply for PutPlanPart {
                 && count.is_some_and(|count| *count as usize == self.part.changes.len())
         };
         let Some(mut plan) = Registry(&context.txn).plan(&self.hash)?.filter(fits) else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         if self.number == plan.parts_stored {
             plan.parts_stored += 1;
@@ -166,7 +166,7 @@ impl Apply for PutPlanPart {
             )?;
             context.put(Family::Live, keys::plan(&self.hash), &plan)?;
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 
@@ -180,12 +180,12 @@ impl Apply for ReviewPlan {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let mut plan = match open(context, &self.hash)? {
             Ok(plan) => plan,
-            Err(refusal) => return Ok(Err(refusal.into())),
+            Err(refusal) => return Err(refusal.into()),
         };
         let action = match &self.review {
             PlanReview::Approve(by) => {
                 if let Err(refusal) = gate::may_approve(&plan, by) {
-                    return Ok(Err(refusal.into()));
+                    return Err(refusal.into());
                 }
                 plan.approvals.retain(|approval| approval.by != *by);
                 if plan.approvals.len() >= limits::APPROVALS.longest() {
@@ -207,13 +207,13 @@ impl Apply for ReviewPlan {
             }
             PlanReview::Evaluate(evaluation) => {
                 if !gate::is_current(evaluation, &Registry(&context.txn).state()?, context.now) {
-                    return Ok(Err(ControlRefusal::PolicyMoved.into()));
+                    return Err(ControlRefusal::PolicyMoved.into());
                 }
                 plan.evaluation = evaluation.clone();
                 unless_denied(evaluation, "plan.evaluate")
             }
         };
         store(context, &plan, action)?;
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }

@@ -172,7 +172,7 @@ pub(super) fn put(
             overlap: None,
             traceparent: None,
         }
-        .apply(context)?;
+        .try_apply(context)?;
     }
     context.put(Family::Live, keys::provider(name), &row)
 }
@@ -193,9 +193,9 @@ pub(super) fn remove(context: &mut Context<'_>, name: &str) -> Result<bool, Faul
                 mode: CancelMode::Now,
                 expect,
             }
-            .apply(context)?;
+            .try_apply(context)?;
         }
-        let _unless_it_is_gone = DeleteSchedule::new(tenant, id, expect).apply(context)?;
+        let _unless_it_is_gone = DeleteSchedule::new(tenant, id, expect).try_apply(context)?;
     }
     for entry in names.iter().take(PART_CHANGES) {
         context.delete(Family::Live, keys::external(name, &entry.name));
@@ -204,7 +204,7 @@ pub(super) fn remove(context: &mut Context<'_>, name: &str) -> Result<bool, Faul
         return Ok(false);
     }
     if let Ok(queue) = QueueId::new(&system::queue(name)) {
-        let _unless_it_is_in_use = DeleteQueue { queue, expect }.apply(context)?;
+        let _unless_it_is_in_use = DeleteQueue { queue, expect }.try_apply(context)?;
     }
     context.delete(Family::Live, keys::provider(name));
     Ok(true)

@@ -98,7 +98,7 @@ fn rest(context: &mut Context<'_>, provider: &str, span: Millis) -> Result<(), F
             rate: None,
             until: Some(until),
         });
-        let _if_there_is_room = PutThrottle { scope, spec }.apply(context)?;
+        let _if_there_is_room = PutThrottle { scope, spec }.try_apply(context)?;
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ impl Apply for ReportStep {
         let Some((mut execution, leased_at, mut provider)) =
             leased(context, &self.by, system::STEP)?
         else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         let registry = Registry(&context.txn);
         let is_own = |row: &Reconciliation| row.execution.as_ref() == Some(&execution.id);
@@ -177,9 +177,9 @@ impl Apply for ReportStep {
         context.put(Family::Live, vec![keys::FLIGHTS], &flights)?;
         context.put(Family::Live, keys::provider(&provider.name), &provider)?;
         foreign::store(context, machine)?;
-        Ok(Ok(Outcome::Processed {
+        Ok(Outcome::Processed {
             done: u32::from(next == Next::Send),
-        }))
+        })
     }
 }
 
@@ -242,7 +242,7 @@ fn native(
             {
                 return Ok(AGAIN);
             }
-            let _unless_it_has_ended = pause.apply(context)?;
+            let _unless_it_has_ended = pause.try_apply(context)?;
             operation.cut_at = Some(clock);
         }
         (StepKind::EnableTarget, Some((schedule, mut status)), Some(resume))
@@ -251,16 +251,16 @@ fn native(
             // Up to the cut the other side has run them.
             status.cursor = status.cursor.max(operation.cut_at.unwrap_or(status.cursor));
             schedules::store_status(context, &schedule, &status)?;
-            if resume.apply(context)?.is_err() {
+            if resume.try_apply(context)?.is_err() {
                 return Ok(AGAIN);
             }
             if !is_target {
-                let _unless_it_has_ended = pause.apply(context)?;
+                let _unless_it_has_ended = pause.try_apply(context)?;
                 operation.cut_at = Some(resume.plan.cursor);
             }
         }
         (StepKind::DeleteSource, Some(_), _) => {
-            let deleted = DeleteSchedule::new(tenant, id, expect).apply(context)?;
+            let deleted = DeleteSchedule::new(tenant, id, expect).try_apply(context)?;
             if deleted.is_err() {
                 return Ok(AGAIN);
             }
@@ -285,7 +285,7 @@ impl Apply for RecordScan {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let Some((execution, leased_at, mut provider)) = leased(context, &self.by, system::SCAN)?
         else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         for name in &self.suspects {
             let registry = Registry(&context.txn);
@@ -316,7 +316,7 @@ impl Apply for RecordScan {
         }
         let next;
         (next, provider.scan_error) = match &self.end {
-            None => return Ok(Ok(Outcome::Done)),
+            None => return Ok(Outcome::Done),
             Some(ScanEnd::Complete(unmanaged)) => {
                 (provider.watermark, provider.unmanaged) =
                     (provider.watermark.max(Some(leased_at)), *unmanaged);
@@ -330,6 +330,6 @@ impl Apply for RecordScan {
         };
         end_lease(context, execution, next, provider.scan_error.as_deref())?;
         context.put(Family::Live, keys::provider(&provider.name), &provider)?;
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }

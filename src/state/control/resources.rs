@@ -40,29 +40,29 @@ impl Apply for StepPlan {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let mut plan = match plans::open(context, &self.hash)? {
             Ok(plan) if plan.applied == self.seen => plan,
-            Ok(_) => return Ok(Err(Refusal::Superseded)),
-            Err(refusal) => return Ok(Err(refusal.into())),
+            Ok(_) => return Err(Refusal::Superseded.into()),
+            Err(refusal) => return Err(refusal.into()),
         };
         let registry = Registry(&context.txn);
         let (mut state, changes) = (registry.state()?, registry.part_from(&plan, self.seen)?);
         if let Err(refusal) = gate::may_step(&plan, &state, &changes, context.now) {
-            return Ok(Err(refusal.into()));
+            return Err(refusal.into());
         }
         if let Some(name) = registry.moved(context.state, &changes)? {
-            return Ok(Err(ControlRefusal::BaseMoved(name).into()));
+            return Err(ControlRefusal::BaseMoved(name).into());
         }
         for (change, item) in changes.iter().zip(&self.items) {
             match carry_out(context, &mut state, &plan, change, item)? {
                 Ok(true) => plan.applied += 1,
-                Err(refusal) if plan.applied == self.seen => return Ok(Err(refusal)),
+                Err(refusal) if plan.applied == self.seen => return Err(refusal.into()),
                 Ok(false) | Err(_) => break,
             }
         }
         context.put(Family::Live, vec![keys::STATE], &state)?;
         plans::store(context, &plan, "plan.apply")?;
-        Ok(Ok(Outcome::Processed {
+        Ok(Outcome::Processed {
             done: plan.applied - self.seen,
-        }))
+        })
     }
 }
 
@@ -86,7 +86,7 @@ fn carry_out(
     let is_held = change.action == ChangeAction::Delete;
     let paused_by_hold = is_held && fires(context, &change.name)?;
     for (place, write) in item.writes.iter().enumerate() {
-        if let Err(refusal) = body(&write.command()).apply(context)? {
+        if let Err(refusal) = body(&write.command()).try_apply(context)? {
             return Ok(if place == 0 { Err(refusal) } else { Ok(false) });
         }
     }
@@ -330,7 +330,7 @@ impl Apply for EndHolds {
             let is_deleted = match deletion(name) {
                 // Somebody has resumed it, and so needs it.
                 Some(_) if fires(context, name)? => false,
-                Some(command) => body(&command).apply(context)?.is_ok(),
+                Some(command) => body(&command).try_apply(context)?.is_ok(),
                 None => true,
             };
             forget(
@@ -348,6 +348,6 @@ impl Apply for EndHolds {
         if done > 0 {
             context.put(Family::Live, vec![keys::STATE], &state)?;
         }
-        Ok(Ok(Outcome::Processed { done }))
+        Ok(Outcome::Processed { done })
     }
 }

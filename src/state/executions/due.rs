@@ -47,7 +47,7 @@ impl Apply for ProcessDue {
                 done = done.saturating_add(1);
             }
         }
-        Ok(Ok(Outcome::Processed { done }))
+        Ok(Outcome::Processed { done })
     }
 }
 

@@ -31,36 +31,28 @@ impl Apply for ReplayExecution {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         if let Some(open) = context.get::<Execution>(Family::Live, &row)? {
             let state = match context.state.lease(tenant, &self.id) {
                 Some(_) => ExecutionState::Leased,
                 None => open.state,
             };
-            return Ok(Err(Refusal::NotDeadLettered { state }));
+            return Err(Refusal::NotDeadLettered { state }.into());
         }
         let Some((class, bucket, mut done)) = context.final_execution(tenant, &self.id)? else {
-            return Ok(Err(Refusal::ExecutionNotFound));
+            return Err(Refusal::ExecutionNotFound.into());
         };
         let state = done.execution.state;
         if state != ExecutionState::DeadLettered {
-            return Ok(Err(Refusal::NotDeadLettered { state }));
+            return Err(Refusal::NotDeadLettered { state }.into());
         }
         if let Some(replay) = done.replayed_as.clone().filter(|_| !self.force) {
-            return Ok(Ok(submitted(Written::Existing, tenant, replay)));
+            return Ok(submitted(Written::Existing, tenant, replay));
         }
         let schedule = schedule_of(context, &done.execution)?;
-        if let Err(refusal) = may_run_again(context, &done.execution, schedule.as_ref())? {
-            return Ok(Err(refusal));
-        }
-        let execution = match run_again(context, &done, self)? {
-            Ok(execution) => execution,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        may_run_again(context, &done.execution, schedule.as_ref())??;
+        let execution = run_again(context, &done, self)??;
         if let Some((schedule, mut status)) = schedule {
             schedules::take_on(context, &schedule, &mut status, execution.clone());
             schedules::store_status(context, &schedule, &status)?;
@@ -70,7 +62,7 @@ impl Apply for ReplayExecution {
         context.put(Family::History, key, &done)?;
         let target = context.execution_name(tenant, &self.id);
         context.audit(tenant, "execution.replay", target)?;
-        Ok(Ok(submitted(Written::Created, tenant, execution)))
+        Ok(submitted(Written::Created, tenant, execution))
     }
 }
 

@@ -27,44 +27,40 @@ impl Apply for RescheduleExecution {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
         let Some(mut execution) = context.get::<Execution>(Family::Live, &row)? else {
             let ended = context.final_execution(tenant, &self.id)?;
-            return Ok(Err(match ended {
+            return Err(match ended {
                 Some((_, _, done)) => Refusal::AlreadyFinal {
                     state: done.execution.state,
                 },
                 None => Refusal::ExecutionNotFound,
-            }));
+            }
+            .into());
         };
-        if let Err(refusal) = checks::expect(self.expect, Some(execution.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, Some(execution.revision))?;
         if let Some(blocker) = execution
             .awaited
             .as_ref()
             .and_then(|a| a.blocker())
             .cloned()
         {
-            return Ok(Err(Refusal::DependencyUnmet { blocker }));
+            return Err(Refusal::DependencyUnmet { blocker }.into());
         }
         if execution.buffered {
             let blocker = overlap::blocker_of(context, &execution)?;
-            return Ok(Err(Refusal::Overlap { blocker }));
+            return Err(Refusal::Overlap { blocker }.into());
         }
         let is_leased = context.state.lease(tenant, &self.id).is_some();
         if is_leased && self.due_at.is_some() {
-            return Ok(Err(Refusal::Leased));
+            return Err(Refusal::Leased.into());
         }
         if is_leased || is_so_already(&execution, self.due_at, context.now) {
-            return Ok(Ok(Outcome::Written {
+            return Ok(Outcome::Written {
                 written: Written::Unchanged,
                 revision: execution.revision,
-            }));
+            });
         }
         execution.due_offset = self.due_offset;
         move_to(context, execution, self.due_at.unwrap_or(context.now))?;
@@ -74,10 +70,10 @@ impl Apply for RescheduleExecution {
         };
         let target = context.execution_name(tenant, &self.id);
         context.audit(tenant, action, target)?;
-        Ok(Ok(Outcome::Written {
+        Ok(Outcome::Written {
             written: Written::Updated,
             revision: context.revision(),
-        }))
+        })
     }
 }
 

@@ -46,10 +46,7 @@ impl Apply for SubmitExecution {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         if let Some(id) = &self.id
             && let Some(known) = by_chosen_id(context, tenant, id, self.fingerprint)?
         {
@@ -58,22 +55,15 @@ impl Apply for SubmitExecution {
         let (replaced, behind) = match by_unique_key(context, tenant, self)? {
             Taken::Free => (None, None),
             Taken::Started(after) => (None, Some(after)),
-            Taken::Refused(refusal) => return Ok(Err(refusal)),
-            Taken::Existing(id) => return Ok(Ok(submitted(Written::Existing, tenant, id))),
+            Taken::Refused(refusal) => return Err(refusal.into()),
+            Taken::Existing(id) => return Ok(submitted(Written::Existing, tenant, id)),
             Taken::Replaceable(former, after) => (Some(*former), after),
         };
-        if let Err(refusal) = context.queue_admits(&self.queue, tenant) {
-            return Ok(Err(refusal));
-        }
+        context.queue_admits(&self.queue, tenant)?;
         let queue = context.queue(&self.queue);
-        if let Err(refusal) = room_for(context, tenant, queue, replaced.as_ref()) {
-            return Ok(Err(refusal));
-        }
+        room_for(context, tenant, queue, replaced.as_ref())?;
         let after = self.after.as_ref().or(behind.as_ref());
-        let mut awaited = match dependencies::look_up(context, tenant, after)? {
-            Ok(awaited) => awaited,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let mut awaited = dependencies::look_up(context, tenant, after)??;
         let written = match replaced {
             Some(holder) => {
                 if let Some(awaited) = &mut awaited {

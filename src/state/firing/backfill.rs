@@ -24,14 +24,11 @@ impl Apply for BackfillOccurrence {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let found = schedules::load(context, tenant, &self.id)?;
         let found = found.filter(|(schedule, _)| schedule.incarnation == self.incarnation);
         let Some((schedule, mut status)) = found else {
-            return Ok(Err(Refusal::ScheduleNotFound));
+            return Err(Refusal::ScheduleNotFound.into());
         };
         let own = schedule.spec.overlap;
         let policy = match self.overlap.unwrap_or(own.policy) {
@@ -40,7 +37,7 @@ impl Apply for BackfillOccurrence {
             _ => Overlap::Skip,
         };
         if let Err(blocker) = overlap::judge(OverlapPolicy { policy, ..own }, &status) {
-            return Ok(Err(Refusal::Overlap { blocker }));
+            return Err(Refusal::Overlap { blocker }.into());
         }
         let mut template = schedule.spec.template.clone();
         template.priority = template.priority.saturating_sub(1);
@@ -64,16 +61,13 @@ impl Apply for BackfillOccurrence {
             buffered: false,
             awaited: None,
         };
-        let execution = match executions::create(context, new)? {
-            Ok(execution) => execution,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let execution = executions::create(context, new)??;
         schedules::take_on(context, &schedule, &mut status, execution.clone());
         schedules::store_status(context, &schedule, &status)?;
-        Ok(Ok(Outcome::Submitted {
+        Ok(Outcome::Submitted {
             written: Written::Created,
             tenant,
             execution,
-        }))
+        })
     }
 }

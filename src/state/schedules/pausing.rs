@@ -29,20 +29,15 @@ impl Apply for PauseSchedule {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let Some((mut schedule, mut status)) = load(context, tenant, &self.id)? else {
-            return Ok(Err(Refusal::ScheduleNotFound));
+            return Err(Refusal::ScheduleNotFound.into());
         };
-        if let Err(refusal) = checks::expect(self.expect, Some(schedule.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, Some(schedule.revision))?;
         let pause = match &status.state {
-            ScheduleState::Completed { .. } => return Ok(Err(Refusal::ScheduleCompleted)),
+            ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted.into()),
             ScheduleState::Paused(present) if present.until == self.until => {
-                return Ok(Ok(answer(Written::Unchanged, &schedule)));
+                return Ok(answer(Written::Unchanged, &schedule));
             }
             ScheduleState::Paused(present) => PauseInfo {
                 until: self.until,
@@ -59,7 +54,7 @@ impl Apply for PauseSchedule {
         schedule.revision = context.revision();
         store(context, &schedule, &status)?;
         context.audit(tenant, "schedule.pause", target(&self.tenant, &self.id))?;
-        Ok(Ok(answer(Written::Updated, &schedule)))
+        Ok(answer(Written::Updated, &schedule))
     }
 }
 
@@ -126,22 +121,17 @@ impl Apply for ResumeSchedule {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let Some((mut schedule, mut status)) = load(context, tenant, &self.id)? else {
-            return Ok(Err(Refusal::ScheduleNotFound));
+            return Err(Refusal::ScheduleNotFound.into());
         };
-        if let Err(refusal) = checks::expect(self.expect, Some(schedule.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, Some(schedule.revision))?;
         match &status.state {
-            ScheduleState::Completed { .. } => return Ok(Err(Refusal::ScheduleCompleted)),
-            ScheduleState::Active => return Ok(Ok(answer(Written::Unchanged, &schedule))),
+            ScheduleState::Completed { .. } => return Err(Refusal::ScheduleCompleted.into()),
+            ScheduleState::Active => return Ok(answer(Written::Unchanged, &schedule)),
             ScheduleState::Paused(pause) => {
                 if !admin::may_lift(context, Some(pause)) {
-                    return Ok(Err(Refusal::Superseded));
+                    return Err(Refusal::Superseded.into());
                 }
             }
         }
@@ -149,7 +139,7 @@ impl Apply for ResumeSchedule {
         let sound = leads_on(&self.plan, Some(read))
             && steps::lie_between(read.cursor, &self.steps, self.plan.cursor);
         if self.seen != read || !sound {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         }
         disarm(context, &schedule, &mut status);
         status.state = ScheduleState::Active;
@@ -161,13 +151,13 @@ impl Apply for ResumeSchedule {
         schedule.revision = context.revision();
         store(context, &schedule, &status)?;
         context.audit(tenant, "schedule.resume", target(&self.tenant, &self.id))?;
-        Ok(Ok(Outcome::Schedule {
+        Ok(Outcome::Schedule {
             written: Written::Updated,
             incarnation: schedule.incarnation,
             generation: schedule.generation,
             revision: schedule.revision,
             caught_up: width::to_u64(decided.created.len()),
             skipped: decided.skipped,
-        }))
+        })
     }
 }

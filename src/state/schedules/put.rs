@@ -34,20 +34,15 @@ impl Apply for PutSchedule {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let present = load(context, tenant, &self.id)?;
         let revision = present.as_ref().map(|(schedule, _)| schedule.revision);
-        if let Err(refusal) = checks::expect(self.expect, revision) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, revision)?;
         if let Some((schedule, _)) = &present
             && context.queue(&self.queue) == Some(schedule.queue)
             && schedule.spec == self.spec
         {
-            return Ok(Ok(answer(Written::Unchanged, schedule)));
+            return Ok(answer(Written::Unchanged, schedule));
         }
         let read = present
             .as_ref()
@@ -58,11 +53,9 @@ impl Apply for PutSchedule {
             && self.dropped.len() <= STEPS_MAX
             && (kept.is_empty() || may_still_create(present.as_ref(), &kept, self));
         if self.seen != read || !sound {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         }
-        if let Err(refusal) = room_for(context, tenant, self, present.is_none()) {
-            return Ok(Err(refusal));
-        }
+        room_for(context, tenant, self, present.is_none())?;
         match present {
             None => create(context, tenant, self),
             Some((schedule, status)) => replace(context, self, &schedule, status, &kept),
@@ -85,19 +78,19 @@ impl Apply for UpdateSchedule {
             .operation
             .and_then(|id| context.state.operations.get(&id));
         let Some(changes) = operation.and_then(|row| row.spec.changes.clone()) else {
-            return Ok(Err(Refusal::OperationNotFound));
+            return Err(Refusal::OperationNotFound.into());
         };
         let Some(tenant) = self.tenant(context.state) else {
-            return Ok(Err(Refusal::TenantNotFound));
+            return Err(Refusal::TenantNotFound.into());
         };
         let Some((schedule, status)) = load(context, tenant, &self.id)? else {
-            return Ok(Err(Refusal::ScheduleNotFound));
+            return Err(Refusal::ScheduleNotFound.into());
         };
         let Some(queue) = changes
             .queue
             .or_else(|| context.state.queue_name(schedule.queue).cloned())
         else {
-            return Ok(Err(Refusal::QueueNotFound));
+            return Err(Refusal::QueueNotFound.into());
         };
         let seen = Some(seen(&schedule, &status));
         let mut spec = schedule.spec;
@@ -195,7 +188,7 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     } else {
         context.feed_unaudited("schedule.create", || target(&command.tenant, &command.id));
     }
-    Ok(Ok(answer(Written::Created, &schedule)))
+    Ok(answer(Written::Created, &schedule))
 }
 
 fn replace(
@@ -244,7 +237,7 @@ fn replace(
         "schedule.put",
         target(&command.tenant, &command.id),
     )?;
-    Ok(Ok(answer(Written::Updated, &schedule)))
+    Ok(answer(Written::Updated, &schedule))
 }
 
 /// Open executions that no worker has go to the schedule's new queue with it. In the one that it left they might wait for

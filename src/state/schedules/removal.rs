@@ -40,18 +40,13 @@ impl Apply for DeleteSchedule {
     }
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
-        let tenant = match context.tenant(&self.tenant) {
-            Ok(tenant) => tenant,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+        let tenant = context.tenant(&self.tenant)?;
         let Some((mut schedule, status)) = load(context, tenant, &self.id)? else {
-            return Ok(Err(Refusal::ScheduleNotFound));
+            return Err(Refusal::ScheduleNotFound.into());
         };
-        if let Err(refusal) = checks::expect(self.expect, Some(schedule.revision)) {
-            return Ok(Err(refusal));
-        }
+        checks::expect(self.expect, Some(schedule.revision))?;
         if schedule.incarnation == context.token {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         }
         let mut open = status.open.clone();
         open.retain(|id| !status.buffered.contains(id));
@@ -66,11 +61,11 @@ impl Apply for DeleteSchedule {
                     mode,
                     expect: Expect::Any,
                 };
-                let _never_refused = cancel.apply(context)?;
+                let _never_refused = cancel.try_apply(context)?;
             }
         }
         schedule.revision = context.revision();
-        Ok(Ok(answer(Written::Deleted, &schedule)))
+        Ok(answer(Written::Deleted, &schedule))
     }
 }
 
@@ -86,18 +81,18 @@ impl Apply for RemoveSchedule {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let Some((schedule, status)) = load(context, self.tenant, &self.id)? else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         let ScheduleState::Completed { at } = status.state else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         let is_over = at.plus(schedule.spec.keep_for) <= context.now;
         if schedule.incarnation != self.incarnation || !is_over {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         }
         erase(context, &schedule, status)?;
         context.feed_schedule("removed", &schedule, None);
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
 

@@ -35,7 +35,7 @@ impl Apply for ReplanSchedules {
         if self.through > context.state.cluster.replanned {
             context.cluster_mut().replanned = self.through;
         }
-        Ok(Ok(Outcome::Processed { done }))
+        Ok(Outcome::Processed { done })
     }
 }
 

@@ -24,12 +24,12 @@ impl Apply for RetimeSchedule {
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let Some((mut schedule, mut status)) = load(context, self.tenant, &self.id)? else {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         };
         let offset = context.state.cluster.corrections.offset();
         let is_as_read = (self.seen, self.seen_next) == (seen(&schedule, &status), status.next);
         if status.offset == offset || !is_as_read || !leads_on(&self.plan, None) {
-            return Ok(Err(Refusal::Superseded));
+            return Err(Refusal::Superseded.into());
         }
         disarm(context, &schedule, &mut status);
         status.offset = offset;
@@ -59,6 +59,6 @@ impl Apply for RetimeSchedule {
         } else {
             store_status(context, &schedule, &status)?;
         }
-        Ok(Ok(Outcome::Done))
+        Ok(Outcome::Done)
     }
 }
