@@ -9,7 +9,7 @@ use super::output::Output;
 use super::serve::{Settings, warnings};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock;
-use punctual_node;
+use punctual_node as node;
 
 /// Verbs of `config`; both take what `serve` takes.
 #[derive(Debug, Subcommand)]

@@ -12,7 +12,7 @@ use super::failure::Failure;
 use super::output::Output;
 use punctual_base::record::rehearsal;
 use punctual_config::{ClockMode, Loaded, LogFormat, Overrides, ServeConfig, reference};
-use punctual_node;
+use punctual_node as node;
 use punctual_raft::net::PeerSecrets;
 
 /// What `serve` is given.

@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use punctual_base::time::Millis;
 use punctual_client::Client;
-use punctual_crontab::{self, Dialect, Flavour, Options, UserColumn};
+use punctual_crontab::{self as crontab, Dialect, Flavour, Options, UserColumn};
 use punctual_model::control::NATIVE;
 use punctual_wire::{
     CreatePlan, Json, Manifest, PlanStatus, ProviderSpec, ProviderType, ResourceKind,

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use crate::args::span;
 use crate::compare::Library;
-use punctual_crontab::{self, Options};
+use punctual_crontab::{self as crontab, Options};
 use punctual_import::Format;
 
 /// What can be imported. Each shows what would happen, unless --apply is given.

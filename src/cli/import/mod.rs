@@ -17,8 +17,8 @@ use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_client::{Client, Error};
-use punctual_crontab::{self, Job, Known, Plan};
-use punctual_import::{self, Context, Entry, Format, Reading};
+use punctual_crontab::{self as crontab, Job, Known, Plan};
+use punctual_import::{self as import, Context, Entry, Format, Reading};
 
 mod args;
 mod files;

@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
-use punctual_crontab::{self, Dialect, Flavour, Options, UserColumn};
+use punctual_crontab::{self as crontab, Dialect, Flavour, Options, UserColumn};
 
 /// Pieces that mean something in some format, between `¦`.
 const PIECES: &str = "\n¦\r¦\r\n¦\0¦\t¦ ¦  ¦\u{feff}¦\u{85}¦\u{2028}¦é¦#¦;¦\\¦\\\n¦%¦=¦\"¦'¦:¦: ¦,¦-¦- ¦..¦/¦~¦*¦?¦@¦[¦]¦{¦}¦|¦>¦&a ¦*a¦<<: ¦!!str ¦\
