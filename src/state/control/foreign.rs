@@ -320,6 +320,7 @@ impl Apply for SteerResource {
             self.resource.to_string(),
         )?;
         dispatch(context, machine.row, observes)?;
-        store(context, machine).map(|()| Ok(Outcome::Done))
+        store(context, machine)?;
+        Ok(Outcome::Done)
     }
 }

@@ -131,8 +131,8 @@ impl Apply for ReportStep {
             .reconciliation(&self.resource)?
             .filter(|row| is_here(row) && (is_own(row) || is_replay(row)))
         else {
-            return end_lease(context, execution, Next::Done, None)
-                .map(|()| Ok(Outcome::Processed { done: 0 }));
+            end_lease(context, execution, Next::Done, None)?;
+            return Ok(Outcome::Processed { done: 0 });
         };
         let mut flights: CallsInFlight = context
             .get(Family::Live, &[keys::FLIGHTS])?

@@ -50,7 +50,8 @@ impl Apply for SubmitExecution {
         if let Some(id) = &self.id
             && let Some(known) = by_chosen_id(context, tenant, id, self.fingerprint)?
         {
-            return Ok(known.map(|()| submitted(Written::Existing, tenant, id.clone())));
+            known?;
+            return Ok(submitted(Written::Existing, tenant, id.clone()));
         }
         let (replaced, behind) = match by_unique_key(context, tenant, self)? {
             Taken::Free => (None, None),
@@ -94,7 +95,8 @@ impl Apply for SubmitExecution {
             awaited,
         };
         // The room was found above, and nothing has taken it since.
-        Ok(create_timed(context, new, self.due_offset)?.map(|id| submitted(written, tenant, id)))
+        let id = create_timed(context, new, self.due_offset)??;
+        Ok(submitted(written, tenant, id))
     }
 }
 
