@@ -67,7 +67,7 @@ pub(super) enum Verb {
     Replay {
         /// Execution id.
         execution: String,
-        /// Replay even if it was already replayed, and ignore a failed dependency.
+        /// Also replay an execution that succeeded, was cancelled, expired or was already replayed. Ignores a failed dependency.
         #[arg(long)]
         force: bool,
         /// Reason, recorded in the audit log.

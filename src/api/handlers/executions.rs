@@ -30,6 +30,8 @@ use punctual_wire as wire;
 
 const KEEP_LATEST: &str = "For a unique key whose `on_conflict` is `buffer_one` or left out: the submission replaces the execution \
     with that key that has not started. A running one continues, and the latest payload runs after it.";
+const CONTAINS: &str =
+    "Only executions whose id, kind or schedule name contains this text, ignoring case.";
 const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
 const ITEM: &str = "/v1/tenants/{tenant}/executions/{execution}";
 
@@ -128,6 +130,7 @@ fn reads() -> Vec<Route> {
             )
             .param("finished_to", "instant", "Ended before it.")
             .param("prefix", "string", "Only ids with this prefix.")
+            .param("contains", "string", CONTAINS)
             .gives_page::<wire::Execution>(
                 "A page of executions: open first, then finished, newest id first.",
             )

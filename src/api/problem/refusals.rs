@@ -113,9 +113,13 @@ fn unmet(id: &ExecutionId) -> Error {
 }
 
 fn not_dead(state: ExecutionState) -> Error {
+    let hint = match state.is_final() {
+        true => "; to run it again anyway, replay it with `force`",
+        false => "",
+    };
     let state = state.as_str();
     let detail =
-        format!("the execution is {state}; only dead letters can be replayed or discarded");
+        format!("the execution is {state}; only dead letters can be replayed or discarded{hint}");
     Error::new(Code::NotDeadLettered, detail)
 }
 

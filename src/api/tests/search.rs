@@ -41,6 +41,9 @@ async fn executions_are_found_by_prefix_and_by_their_end() {
         node.wait(Millis::minutes(1));
     }
     assert_eq!(found(&node, "prefix=inv").await, "inv-3 inv inv-2 inv-1");
+    assert_eq!(found(&node, "contains=NV-").await, "inv-3 inv-2 inv-1");
+    assert_eq!(found(&node, "contains=A&prefix=j").await, "job");
+    assert_eq!(found(&node, "contains=z").await, "");
     assert_eq!(
         found(&node, "finished_from=2026-03-01T08:01:00Z").await,
         "job inv-2"

@@ -21,6 +21,7 @@ use punctual_store::{Family, keys};
 
 /// Creates an execution with everything that the dead letter had: payload, settings, unique key, and the occurrence that it
 /// stands for. It runs beside whatever is open of its schedule, and counts as open for what comes after it.
+/// With `force`, any finished execution can be the original.
 impl Apply for ReplayExecution {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {
         state.tenant_numbers.get(&self.tenant).copied()
@@ -44,7 +45,8 @@ impl Apply for ReplayExecution {
             return Err(Refusal::ExecutionNotFound.into());
         };
         let state = done.execution.state;
-        if state != ExecutionState::DeadLettered {
+        let takes_any = self.force && context.state.cluster.level() >= 3;
+        if state != ExecutionState::DeadLettered && !takes_any {
             return Err(Refusal::NotDeadLettered { state }.into());
         }
         if let Some(replay) = done.replayed_as.clone().filter(|_| !self.force) {

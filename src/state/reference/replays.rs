@@ -27,7 +27,9 @@ impl Model {
         }
         let (key, done) = self.find_final(&name).ok_or(Refusal::ExecutionNotFound)?;
         let dead = done.execution;
-        if dead.state != ExecutionState::DeadLettered {
+        if dead.state != ExecutionState::DeadLettered
+            && (!command.force || self.cluster.level() < 3)
+        {
             return Err(Refusal::NotDeadLettered { state: dead.state });
         }
         let answer = |written, execution| {

@@ -47,11 +47,11 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/tenants/{tenant}/executions/{execution}:replay",
             "replayExecution",
             handler!(replay),
-            "Runs a dead letter again, as a new execution with the same payload and settings.",
+            "Runs a dead letter again, as a new execution with the same payload and settings. With `force`, it runs any finished execution again.",
         )
         .adds_work()
         .may_take::<wire::Replay>()
-        .gives::<wire::Execution>(201, "The new execution; `replay_of` names the dead letter.")
+        .gives::<wire::Execution>(201, "The new execution; `replay_of` names the original.")
         .gives::<wire::Execution>(200, "The existing replay, or the result of a dry run.")
         .refuses(REPLAY),
         act(

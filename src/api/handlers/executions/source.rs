@@ -114,6 +114,7 @@ pub(super) fn filters(
     };
     let search = Search {
         prefix: query.filter("prefix").unwrap_or_default().to_owned(),
+        contains: query.filter("contains").map(str::to_lowercase),
         finished_from,
         finished_to,
         group: selection.group,

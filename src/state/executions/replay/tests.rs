@@ -124,6 +124,30 @@ fn only_dead_letters_run_again() {
     );
 }
 
+#[test]
+fn from_level_3_force_runs_a_succeeded_execution_again() {
+    let mut world = World::new();
+    world.raise_level(3);
+    let mut wanted = submission(world.now);
+    wanted.template.payload = vec![b'7'; INLINE_PAYLOAD_MAX + 1];
+    let first = world.submit(wanted.clone());
+    let granted = world.grant("w", &first);
+    world.report("w", &granted.lease, complete());
+    let state = ExecutionState::Succeeded;
+    assert_eq!(
+        replay(&mut world, &first, false),
+        Outcome::Refused(Refusal::NotDeadLettered { state })
+    );
+    let (written, again) = made(replay(&mut world, &first, true));
+    assert_eq!(written, Written::Created);
+    assert_eq!(world.must_have_ended(&first).execution.state, state);
+    let granted = world.grant("w", &again);
+    world.report("w", &granted.lease, complete());
+    let done = world.must_have_ended(&again).execution;
+    assert_eq!(done.replay_of, Some(first));
+    assert_eq!(done.template.payload, wanted.template.payload);
+}
+
 /// A billing run that is replayed must know which day it is for, and keep the next one from running beside it.
 #[test]
 fn a_replay_stands_for_the_occurrence_and_counts_as_open() {

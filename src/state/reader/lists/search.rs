@@ -15,6 +15,8 @@ use punctual_store::{Family, keys, value};
 pub struct Search {
     /// What the id begins with. Positions of pages are the rest of an id.
     pub prefix: String,
+    /// Text in lower case that the id, the kind or the schedule's name contains, ignoring case.
+    pub contains: Option<String>,
     /// Ended at or after it.
     pub finished_from: Option<Timestamp>,
     /// Ended before it.
@@ -30,7 +32,7 @@ impl Search {
         self.finished_from.is_none() && self.finished_to.is_none()
     }
 
-    /// Whether id and time of ending fit.
+    /// Whether the id, the names and the finish time match.
     #[must_use]
     pub fn takes(&self, found: &Found) -> bool {
         let in_time = match found {
@@ -41,7 +43,16 @@ impl Search {
                     && self.finished_to.is_none_or(|to| done.finished_at < to)
             }
         };
-        in_time && found.execution().id.as_str().starts_with(&self.prefix)
+        let execution = found.execution();
+        let has = |part: &String| {
+            let schedule = execution.occurrence.iter().map(|it| it.schedule.as_str());
+            let names = [execution.id.as_str(), execution.template.kind.as_str()];
+            let mut names = names.into_iter().chain(schedule);
+            names.any(|name| name.to_lowercase().contains(part.as_str()))
+        };
+        in_time
+            && execution.id.as_str().starts_with(&self.prefix)
+            && self.contains.as_ref().is_none_or(has)
     }
 }
 
