@@ -110,6 +110,36 @@ impl TenantId {
     }
 }
 
+impl TokenId {
+    /// The name of a person or machine from single sign-on. It contains `@` or `:`, so it never equals a name from [`Self::new`].
+    ///
+    /// # Errors
+    /// [`InvalidName`] that says what is wrong.
+    pub fn of_identity(text: &str) -> Result<Self, InvalidName> {
+        check_length(text, &limits::IDENTITY_BYTES)?;
+        check_chars(text, "letters, digits and ASCII punctuation", |c| {
+            c.is_ascii_graphic() || c.is_alphanumeric()
+        })?;
+        let id = Self(Arc::from(text));
+        match id.is_identity() {
+            true => Ok(id),
+            false => Err(InvalidName("must contain '@' or ':'".into())),
+        }
+    }
+
+    /// The name of one session of this identity.
+    #[must_use]
+    pub fn session(&self, number: u64) -> Self {
+        Self(Arc::from(format!("{self}.{number:08x}")))
+    }
+
+    /// Whether it names an identity from single sign-on, or one of its sessions.
+    #[must_use]
+    pub fn is_identity(&self) -> bool {
+        self.0.contains(['@', ':'])
+    }
+}
+
 impl QueueId {
     /// The queue that always exists.
     #[must_use]

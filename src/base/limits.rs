@@ -162,6 +162,10 @@ bounds! {
     PAUSED_KINDS_MAX: 0 ..= 1_000 "items", "Kinds that are paused at a time.";
     TOKENS_MAX: 0 ..= 10_000 "items", "Tokens of the cluster.";
     TOKENS_MINTED: 0 ..= 100 "items", "Tokens derived from one token.";
+    SESSIONS_MAX: 0 ..= 1_000 "items", "Sessions of one person or machine from single sign-on. A new session replaces the oldest.";
+    IDENTITY_BYTES: 1 ..= 256 "bytes", "Name of a person or machine from single sign-on.";
+    JWT_BYTES: 1 ..= 32_768 "bytes", "A JWT, an authorization code or a code verifier.";
+    SIGN_INS_AT_ONCE: 0 ..= 256 "items", "Sign-ins in progress at one issuer. Further ones get 429.";
     OPERATIONS_MAX: 0 ..= 10 "items", "Operations in progress in one tenant.";
     OPERATIONS_KEPT: 0 ..= 1_000 "items", "Operations of the cluster, ended ones included.";
     TOKEN_NAMES: 1 ..= 100 "items", "Tenant names and prefixes, or queue names and prefixes, in one token's scope.";

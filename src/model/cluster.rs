@@ -61,6 +61,25 @@ pub struct ClusterState {
     pub replanned: Revision,
     /// The leader has added the dead letters from before feature level 2 to their groups.
     pub dead_letters_grouped: bool,
+    /// The members as the audit log last recorded them, each with whether it votes. Raft never reads this.
+    pub recorded_members: BTreeMap<u64, bool>,
+    /// The last scheduled backup that succeeded.
+    pub last_backup: Option<BackupAttempt>,
+    /// The latest scheduled backup, if it failed.
+    pub failed_backup: Option<BackupAttempt>,
+}
+
+/// One scheduled backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupAttempt {
+    /// Log time at which it started.
+    pub started_at: Timestamp,
+    /// The node that took it.
+    pub node: u64,
+    /// The backup's name; empty if it failed.
+    pub name: String,
+    /// Why it failed.
+    pub error: Option<String>,
 }
 
 impl ClusterState {
@@ -125,6 +144,9 @@ impl Default for ClusterState {
             corrections: Corrections::default(),
             retiming: false,
             dead_letters_grouped: false,
+            recorded_members: BTreeMap::new(),
+            last_backup: None,
+            failed_backup: None,
         }
     }
 }

@@ -8,6 +8,7 @@
 mod limits;
 mod objects;
 mod pauses;
+mod records;
 mod tokens;
 
 pub(super) use pauses::{may_lift, owner_of};

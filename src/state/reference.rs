@@ -22,6 +22,7 @@ mod notices;
 mod observe;
 mod operations;
 mod overlaps;
+mod records;
 mod replays;
 mod retiming;
 mod retries;

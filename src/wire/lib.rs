@@ -41,6 +41,7 @@
 )]
 
 mod audit;
+mod backup;
 mod batch;
 mod brake;
 mod calendar;
@@ -70,11 +71,13 @@ mod provider;
 mod queue;
 mod scalar;
 mod schedule;
+mod sso;
 mod tenant;
 mod token;
 mod worker;
 
 pub use audit::{AuditLink, AuditRecord, LinkedRecord};
+pub use backup::BackupStatus;
 pub use batch::{KeyedBatch, KeyedResult, KeyedResults};
 pub use brake::{Brake, BrakeStatus};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
@@ -152,6 +155,7 @@ pub use schedule::{
     ScheduleBatchResult, ScheduleResult, ScheduleState, ScheduleStatus, Totals, TriggerResult,
     TriggerSchedule, Warning,
 };
+pub use sso::{ExchangeJwt, RedeemCode, SsoProvider};
 pub use tenant::{Tenant, TenantStatus, TenantUsage};
 pub use token::{CreateToken, NewToken, RotateToken, Token};
 pub use worker::{SignedOff, Worker};

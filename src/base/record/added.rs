@@ -362,6 +362,10 @@ pub const ADDED: &[Added] = &[
     row("PutDeadLetterLimit", "", 0, 3),
     row("MaintainDeadLetters", "", 0, 3),
     row("ClusterState", "", 20, 3),
+    row("ClusterState", "", 21, 3),
+    row("BackupAttempt", "", 0, 3),
+    row("RecordMembers", "", 0, 3),
+    row("RecordBackup", "", 0, 3),
 ];
 
 const fn row(to: &'static str, variant: &'static str, from: u8, level: u16) -> Added {

@@ -1,9 +1,12 @@
 //! Commands about the cluster, tenants, queues, keys and pauses.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::access::TokenSpec;
 use crate::brake::{BrakeScope, BrakeSpec};
+use crate::cluster::BackupAttempt;
 use crate::command::Expect;
 use crate::due::Level;
 use crate::policy::{PauseInfo, RateLimit};
@@ -62,6 +65,10 @@ pub enum AdminCommand {
     RevokeToken(RevokeToken),
     /// Notes which tokens were used, and what was denied.
     NoteAccess(NoteAccess),
+    /// Writes audit records for membership changes.
+    RecordMembers(RecordMembers),
+    /// Stores the result of a scheduled backup.
+    RecordBackup(RecordBackup),
 }
 
 /// Puts the batch's term in office: `took_office_at` becomes log time, and every live lease lasts at least its
@@ -293,4 +300,17 @@ pub struct NoteAccess {
     pub denied: Vec<String>,
     /// Workers that the sender of the command drained, for the audit log.
     pub drained: Vec<WorkerId>,
+}
+
+/// The cluster's members as the leader sees them. Apply audits the difference from the list before.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordMembers {
+    /// Each member, with whether it votes.
+    pub members: BTreeMap<u64, bool>,
+}
+
+/// The result of a scheduled backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordBackup {
+    pub attempt: BackupAttempt,
 }

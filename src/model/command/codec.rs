@@ -232,6 +232,8 @@ macro_rules! commands {
             12, 1: Admin(AdminCommand::PutToken(PutToken));
             13, 1: Admin(AdminCommand::RevokeToken(RevokeToken));
             14, 1: Admin(AdminCommand::NoteAccess(NoteAccess));
+            190, 1: Admin(AdminCommand::RecordMembers(RecordMembers));
+            191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
             18, 1: Admin(AdminCommand::PutBrake(PutBrake));
             20, 1: Schedule(ScheduleCommand::Put(PutSchedule));
             21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule));

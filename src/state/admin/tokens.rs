@@ -19,6 +19,8 @@ use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 pub(crate) const TOKENS_MAX: usize = punctual_base::limits::TOKENS_MAX.longest();
 /// Most tokens that one token may have minted at a time.
 pub(crate) const CHILDREN_MAX: usize = punctual_base::limits::TOKENS_MINTED.longest();
+/// Most sessions of one identity from single sign-on. All replicas of a worker can have the same identity.
+const SESSIONS_MAX: usize = punctual_base::limits::SESSIONS_MAX.longest();
 /// Expired tokens that are forgotten by each new one.
 const FORGET_MAX: usize = 100;
 /// Most notes of one command.
@@ -77,7 +79,11 @@ fn fits(command: &PutToken, state: &Resident, is_new: bool, now: Timestamp) -> R
             return Err(Refusal::RevisionMismatch { current });
         }
         let children = live().filter(|row| row.spec.parent.as_ref() == Some(id));
-        within(Quota::Tokens, CHILDREN_MAX as u64, children.count() as u64)?;
+        let most = match id.is_identity() && state.cluster.level() >= 3 {
+            true => SESSIONS_MAX,
+            false => CHILDREN_MAX,
+        };
+        within(Quota::Tokens, most as u64, children.count() as u64)?;
         if has_shares(state) && state.tokens.len() >= TOKENS_MAX / 2 {
             let tenants_of = |row: &Token| {
                 let root = state

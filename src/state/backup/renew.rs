@@ -95,6 +95,7 @@ pub fn renew(view: &dyn View, new: &New) -> Result<Renewed, Fault> {
     }
     state.cluster.index_base = token.saturating_sub(position.index);
     state.cluster.id = new.cluster_id;
+    state.cluster.recorded_members.clear();
     if state.feed.retention.is_some() {
         // Consumers may have seen events that are undone now: all of them must begin anew.
         state.feed.from = token;

@@ -59,6 +59,8 @@ impl Model {
             AdminCommand::PutToken(c) => self.put_token(c),
             AdminCommand::RevokeToken(c) => self.revoke_token(&c.token),
             AdminCommand::NoteAccess(c) => Ok(self.note_access(c)),
+            AdminCommand::RecordMembers(c) => Ok(self.record_members(c)),
+            AdminCommand::RecordBackup(c) => Ok(self.record_backup(c)),
             AdminCommand::RaiseLevel(c) => {
                 if c.to > self.cluster.raised_to.max(1) {
                     self.cluster.raised_to = c.to;

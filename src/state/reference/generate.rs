@@ -20,6 +20,7 @@ pub(super) mod control;
 pub(super) mod dead_letters;
 pub(super) mod limits;
 mod operations;
+mod records;
 mod schedules;
 pub(super) mod tenants;
 mod tokens;
@@ -123,6 +124,7 @@ fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
     match dice.below(24) {
         0 => Some(raise.into()),
         1 | 2 => Some(dead_letters::command(model, dice)),
+        23 => Some(records::command(model, dice)),
         _ => None,
     }
 }

@@ -1,0 +1,39 @@
+//! Records of membership changes and scheduled backups.
+
+use super::Model;
+use punctual_model::command::admin::{RecordBackup, RecordMembers};
+use punctual_model::command::outcome::Outcome;
+
+impl Model {
+    pub(super) fn record_members(&mut self, command: &RecordMembers) -> Outcome {
+        let (before, after) = (self.cluster.recorded_members.clone(), &command.members);
+        self.cluster.recorded_members = after.clone();
+        if before.is_empty() {
+            return Outcome::Done;
+        }
+        for (node, is_voter) in after {
+            let actions: &[&str] = match (before.get(node), is_voter) {
+                (None, true) => &["member.add", "member.promote"],
+                (None, false) => &["member.add"],
+                (Some(false), true) => &["member.promote"],
+                _ => &[],
+            };
+            for action in actions {
+                self.audit(0, action, node.to_string());
+            }
+        }
+        for node in before.keys().filter(|node| !after.contains_key(node)) {
+            self.audit(0, "member.remove", node.to_string());
+        }
+        Outcome::Done
+    }
+
+    pub(super) fn record_backup(&mut self, command: &RecordBackup) -> Outcome {
+        let attempt = Some(command.attempt.clone());
+        self.cluster.failed_backup = attempt.clone().filter(|it| it.error.is_some());
+        if self.cluster.failed_backup.is_none() {
+            self.cluster.last_backup = attempt;
+        }
+        Outcome::Done
+    }
+}

@@ -1,0 +1,25 @@
+//! Scheduled backups.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::Instant;
+
+/// Response body of `GET /v1/cluster/backup/status`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupStatus {
+    /// Whether the responding node's configuration has a backup schedule.
+    pub scheduled: bool,
+    /// When the last good scheduled backup was taken; `null` if there is none.
+    pub succeeded_at: Option<Instant>,
+    /// The age of that backup in milliseconds.
+    pub age_ms: Option<u64>,
+    /// The node that took that backup.
+    pub node: Option<u64>,
+    /// The name of that backup.
+    pub name: Option<String>,
+    /// Why the latest attempt failed; `null` if it succeeded.
+    pub error: Option<String>,
+}
