@@ -1,0 +1,75 @@
+//! Single sign-on: turns an authorization code or a machine's JWT into a verified name with permissions.
+//!
+//! Callers: `api` creates a token for the result; `console` and `cli` start sign-ins with [`Attempt`]; `config` reads [`Settings`].
+//! Invariants:
+//! 1. An issuer is contacted only during a sign-in, so a node starts and serves while it is down.
+//! 2. Only the configuration and the issuer's own discovery document name addresses. A JWT never does.
+//! 3. Nodes keep no state for a sign-in in progress, so any node can finish it.
+
+mod attempt;
+mod claims;
+mod http;
+mod issuer;
+mod machines;
+mod people;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use punctual_base::ids::TokenId;
+
+pub use attempt::{Attempt, loopback_port};
+pub use machines::Machines;
+pub use people::People;
+pub use settings::{CALLBACK_PATH, Grant, GroupRule, MachineRule, Settings};
+
+/// A verified person or machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The name in the audit log and in approvals.
+    pub name: TokenId,
+    pub grant: Grant,
+    /// How long its token is valid.
+    pub lifetime: Duration,
+}
+
+/// Why a sign-in failed. The text never contains a code, a token or a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The code or JWT is not valid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The identity is verified, but no rule gives it access.
+    #[error("{detail}")]
+    NoAccess { name: TokenId, detail: String },
+    /// The issuer cannot be reached, or its response is unusable.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Too many sign-ins are in progress.
+    #[error("too many sign-ins are in progress (sign_ins_at_once in /v1/limits); retry shortly")]
+    Busy,
+}
+
+/// The issuers that a node trusts.
+#[derive(Default)]
+pub struct Sso {
+    /// `None` if `oidc.issuer` is not set.
+    pub people: Option<People>,
+    /// `None` if `oidc.machines` is empty.
+    pub machines: Option<Machines>,
+}
+
+impl Sso {
+    /// Prepares the issuers of checked `settings`, without contacting them.
+    ///
+    /// # Errors
+    /// The configuration key whose file cannot be used, and why.
+    pub fn new(settings: &Settings) -> Result<Self, (&'static str, String)> {
+        Ok(Self {
+            people: People::new(settings)?,
+            machines: Machines::new(settings).map_err(|why| ("oidc.machines", why))?,
+        })
+    }
+}

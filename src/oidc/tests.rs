@@ -1,0 +1,182 @@
+//! Tests of names, permissions and settings. `tests/sso` tests the protocol against a real provider.
+
+use serde_json::{Value, json};
+
+use crate::claims::Claims;
+use crate::machines::accepts;
+use crate::people::identify;
+use crate::{Attempt, Error, MachineRule, Settings, http, loopback_port};
+use punctual_base::time::Timestamp;
+use punctual_base::vocabulary::Role::{Operator, Viewer, Worker};
+
+fn settings() -> Settings {
+    let groups = json!([
+        {"group": "billing", "roles": ["operator"], "tenants": ["billing"]},
+        {"group": "shop", "roles": ["operator"], "tenants": ["shop"]},
+        {"group": "staff", "roles": ["viewer"]},
+        {"group": "runners", "roles": ["worker"]},
+    ]);
+    Settings {
+        issuer: Some("https://id.example.com".into()),
+        client_id: Some("punctual".into()),
+        redirect_url: Some("https://punctual.example.com/sign-in/callback".into()),
+        groups: serde_json::from_value(groups).unwrap(),
+        ..Settings::default()
+    }
+}
+
+fn machine(claims: &Value) -> MachineRule {
+    let rule = json!({"name": "ci", "issuer": "https://ci.example.com", "audience": "punctual", "claims": claims, "roles": ["worker"]});
+    serde_json::from_value(rule).unwrap()
+}
+
+#[test]
+fn groups_combine_only_where_that_adds_no_permission() {
+    let grant = |groups: Value| {
+        let claims = Claims(json!({"email": "a@example.com", "groups": groups}));
+        let grant = identify(&settings(), &claims).unwrap().grant;
+        (grant.roles, grant.tenants.map(|names| names.join(",")))
+    };
+    assert_eq!(
+        grant(json!(["staff", "billing"])),
+        (vec![Operator], Some("billing".into()))
+    );
+    assert_eq!(
+        grant(json!(["shop", "billing"])),
+        (vec![Operator], Some("billing,shop".into()))
+    );
+    assert_eq!(
+        grant(json!(["staff", "runners"])),
+        (vec![Viewer, Worker], None)
+    );
+    assert_eq!(grant(json!("staff")), (vec![Viewer], None));
+}
+
+#[test]
+fn a_person_without_a_mapped_group_has_no_access() {
+    for groups in [json!(["Staff", "staff-2"]), json!([]), Value::Null] {
+        let claims = Claims(json!({"email": "a@example.com", "groups": groups}));
+        assert!(matches!(
+            identify(&settings(), &claims),
+            Err(Error::NoAccess { .. })
+        ));
+    }
+}
+
+#[test]
+fn a_person_cannot_take_the_name_of_a_token_or_a_machine() {
+    let name = |email: &str, verified: Value| {
+        let claims =
+            Claims(json!({"email": email, "email_verified": verified, "groups": ["staff"]}));
+        identify(&settings(), &claims)
+            .ok()
+            .map(|identity| identity.name.to_string())
+    };
+    assert_eq!(name("A@Example.com", json!(true)).unwrap(), "a@example.com");
+    assert_eq!(name("admin", Value::Null).unwrap(), "sso:admin");
+    assert_eq!(name("ci:job@main", Value::Null).unwrap(), "sso:ci:job@main");
+    for (email, verified) in [
+        ("a@b", json!(false)),
+        ("a@b", json!("false")),
+        ("a@b\nc", json!(true)),
+        ("", json!(true)),
+    ] {
+        assert_eq!(name(email, verified), None, "{email}");
+    }
+    assert_eq!(name(&"a".repeat(300), json!(true)), None);
+}
+
+#[test]
+fn a_machine_must_match_every_condition() {
+    let claims = Claims(
+        json!({"sub": "system:serviceaccount:jobs:w", "kubernetes.io": {"namespace": "jobs"}, "protected": true}),
+    );
+    for (conditions, wanted) in [
+        (
+            json!({"sub": "system:serviceaccount:jobs:*", "protected": "true"}),
+            true,
+        ),
+        (json!({"kubernetes.io.namespace": "jobs"}), true),
+        (json!({"kubernetes.io.namespace": "job"}), false),
+        (json!({"sub": "system:*", "missing": "*"}), false),
+    ] {
+        assert_eq!(
+            accepts(&machine(&conditions), &claims),
+            wanted,
+            "{conditions}"
+        );
+    }
+}
+
+#[test]
+fn times_allow_one_minute_of_clock_difference() {
+    let now = Timestamp::from_millis(1_000_000);
+    for (claims, is_valid) in [
+        (json!({"exp": 941}), true),
+        (json!({"exp": 940}), false),
+        (json!({"exp": "2000"}), false),
+        (json!({"exp": 2_000, "nbf": 1_060}), true),
+        (json!({"exp": 2_000, "nbf": 1_061}), false),
+    ] {
+        assert_eq!(
+            Claims(claims.clone()).check_times(now).is_ok(),
+            is_valid,
+            "{claims}"
+        );
+    }
+}
+
+#[test]
+fn unsafe_or_incomplete_settings_name_their_key() {
+    assert!(settings().check().is_empty() && Settings::default().check().is_empty());
+    type Change = fn(&mut Settings);
+    let cases: [(&str, Change); 8] = [
+        ("oidc.issuer", |s| {
+            s.issuer = Some("http://id.example.com".into())
+        }),
+        ("oidc.client_id", |s| s.client_id = None),
+        ("oidc.redirect_url", |s| {
+            s.redirect_url = Some("https://punctual.example.com/".into())
+        }),
+        ("oidc.scopes", |s| s.scopes = "email".into()),
+        ("oidc.groups", |s| s.groups.clear()),
+        ("oidc.groups", |s| s.groups[0].tenants = Some(Vec::new())),
+        ("oidc.machines", |s| s.machines.push(machine(&json!({})))),
+        ("oidc.machines", |s| {
+            s.machines
+                .push(machine(&json!({"sub": "*", "aud": "punctual"})))
+        }),
+    ];
+    for (key, change) in cases {
+        let mut wrong = settings();
+        change(&mut wrong);
+        let keys: Vec<_> = wrong.check().into_iter().map(|(key, _)| key).collect();
+        assert_eq!(keys, [key]);
+    }
+}
+
+#[test]
+fn an_attempt_shows_only_hashes_of_its_verifier() {
+    // The example of RFC 7636, appendix B.
+    let attempt = Attempt::resume("dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk");
+    let url = attempt.url("https://id.example.com/auth?a=b", Some(8250));
+    assert!(url.contains("&code_challenge=E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM&"));
+    assert!(!url.contains(attempt.verifier()));
+    assert_eq!(loopback_port(&attempt.state(Some(8250))), Some(8250));
+    for state in [
+        attempt.state(None).as_str(),
+        "a.80",
+        "a.8250@example.com",
+        "a.99999",
+    ] {
+        assert_eq!(loopback_port(state), None, "{state}");
+    }
+}
+
+#[test]
+fn form_values_cannot_add_fields() {
+    assert_eq!(
+        http::form(&[("code", "a&b=c d"), ("", "+")]),
+        "code=a%26b%3Dc+d&=%2B"
+    );
+}
