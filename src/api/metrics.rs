@@ -6,6 +6,7 @@
 //! a label.
 
 pub mod aliases;
+mod backlog;
 pub mod control;
 mod node;
 
@@ -80,6 +81,8 @@ punctual_leader::metrics! {
             "Response time by route, including long polling. A route appears after its first request.";
         Executions: Gauge "executions" Count ["queue" "state"]
             "Open executions, by queue and state. `parked` executions are waiting for their concurrency key.";
+        Backlog: Gauge "queue_backlog" Count ["queue"]
+            "Running plus ready executions, for scaling workers. Leaves out those that a pause or `max_leased` of the queue or tenant holds back.";
         Brakes: Gauge "brakes" Count ["scope" "state"]
             "Circuit breakers, by scope and state (`released`, `engaged` or `opening`)."
             => "Page if one is engaged for longer than your jobs can wait: a service that they need is down. `punctual brake list` shows which.";

@@ -55,8 +55,8 @@ pub(super) struct Restore {
     /// Directory of one backup.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
-    /// Configuration file of the node that will use the restored data.
-    #[arg(long, short, value_name = "FILE", required_unless_present = "dev")]
+    /// Configuration file of the node that will use the restored data. Not needed with --dev or PUNCTUAL_DATA_DIR.
+    #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Restore for a node that will be started with --dev.
     #[arg(long)]
@@ -205,8 +205,13 @@ fn restored(args: &Restore, output: &Output) -> Result<Code, Failure> {
         // Nothing listens here; `serve` asks for it again.
         insecure_no_auth: true,
         peer_secrets: secrets_of_environment()?,
+        environment: punctual_node::environment(),
         ..Overrides::default()
     };
+    if args.config.is_none() && !args.dev && !flags.environment.replaces_file() {
+        let what = "specify the node's configuration with --config FILE or PUNCTUAL_DATA_DIR, or use --dev";
+        return Err(Failure::usage(what));
+    }
     let config = ServeConfig::load(args.config.as_deref(), &flags)?;
     let runtime = TokioRuntime::new(
         tokio::runtime::Handle::current(),

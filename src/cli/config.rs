@@ -26,7 +26,8 @@ pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
             let config = settings.load()?.config;
             let late = node::certificate_warnings(&config, SystemClock.wall());
             let warnings = warnings(&config).into_iter().map(str::to_owned);
-            let warnings: Vec<String> = warnings.chain(late).collect();
+            let misspelled = node::environment().warnings();
+            let warnings: Vec<String> = warnings.chain(late).chain(misspelled).collect();
             if output.is_json() {
                 output.json(&json!({"node_id": config.node_id, "warnings": warnings}));
                 return Ok(Code::Ok);

@@ -31,7 +31,7 @@ pub(super) struct Serve {
 /// What a node goes by: a file, and flags over it.
 #[derive(Debug, Args)]
 pub(super) struct Settings {
-    /// TOML configuration file. `punctual serve --print-reference` lists every key.
+    /// TOML configuration file. `punctual serve --print-reference` lists every key. Variables such as PUNCTUAL_DATA_DIR override it.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Development mode: a single node on loopback, without authentication.
@@ -91,11 +91,13 @@ enum Log {
 impl Settings {
     /// Reads and checks all that a node goes by before it opens its data.
     pub(super) fn load(&self) -> Result<Loaded, Failure> {
-        if self.config.is_none() && !self.dev {
-            let what = "specify a configuration file with --config FILE, or use --dev for a development node";
+        let overrides = self.overrides()?;
+        let loaded = Loaded::read(self.config.as_deref(), &overrides)?;
+        if self.config.is_none() && !loaded.config.dev && !overrides.environment.replaces_file() {
+            let what = "specify a configuration file with --config FILE, set PUNCTUAL_DATA_DIR to configure the node \
+                        through environment variables, or use --dev for a development node";
             return Err(Failure::usage(what));
         }
-        let loaded = Loaded::read(self.config.as_deref(), &self.overrides()?)?;
         loaded.refuse(node::wrong_files(&loaded.config))?;
         Ok(loaded)
     }
@@ -118,6 +120,7 @@ impl Settings {
                 Log::Json => LogFormat::Json,
             }),
             peer_secrets: secrets_of_environment()?,
+            environment: node::environment(),
         })
     }
 }
@@ -174,6 +177,9 @@ fn announce(config: &ServeConfig, output: &Output) {
         );
     }
     for warning in warnings(config) {
+        output.note(&format!("warning: {warning}"));
+    }
+    for warning in node::environment().warnings() {
         output.note(&format!("warning: {warning}"));
     }
     if config.clock == ClockMode::Manual {

@@ -96,6 +96,10 @@ impl ServeConfig {
             ));
         }
         let has_secret = secrets.are_set() || self.peer_secret_file.is_some();
+        if self.auto_join && !has_tls && !has_secret {
+            let what = "needs a peer secret or [peer_tls], so that only your own nodes can join";
+            found.push(Problem::of_key("auto_join", what));
+        }
         if has_tls || has_secret || self.peer_port_unprotected {
             return;
         }

@@ -145,6 +145,17 @@ const TOP: &[Key] = &[
         )
     },
     Key {
+        default: "false",
+        range: "true, false",
+        since: "0.2.0",
+        set: |c, v| boolean(v).map(|b| c.node_id_from_hostname = b),
+        get: |c| plain(c.node_id_from_hostname),
+        ..key(
+            "node_id_from_hostname",
+            &["Set node_id to the number that ends the host name, plus one: punctual-0 is node 1."],
+        )
+    },
+    Key {
         default: "\"punctual\"",
         range: "1 to 64 of a-z, 0-9, '.', '_', '-'",
         scope: Scope::Cluster,
@@ -272,6 +283,21 @@ const TOP: &[Key] = &[
             &[
                 "Start empty and wait for `punctual cluster add-member`, instead of forming a new cluster",
                 "from [[peers]]. Ignored once the node has data.",
+            ],
+        )
+    },
+    Key {
+        default: "false",
+        range: "true, false; needs a peer secret or [peer_tls]",
+        scope: Scope::Cluster,
+        since: "0.2.0",
+        set: |c, v| boolean(v).map(|b| c.auto_join = b),
+        get: |c| plain(c.auto_join),
+        ..key(
+            "auto_join",
+            &[
+                "Let an empty node become a voter of the running cluster that its [[peers]] name, without",
+                "`punctual cluster add-member`.",
             ],
         )
     },

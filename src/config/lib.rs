@@ -1,4 +1,4 @@
-//! What `punctual serve` is told: a TOML file, flags over it, checked as a whole.
+//! What `punctual serve` is told: a TOML file, environment variables and flags over it, checked as a whole.
 //!
 //! Purpose: turn a file and flags into one plain value, [`ServeConfig`], or into every mistake at once, each with its
 //! place and the fix.
@@ -28,6 +28,7 @@ use std::time::Duration;
 use punctual_raft::net::PeerSecrets;
 
 mod check;
+mod environment;
 pub mod keys;
 mod loaded;
 mod read;
@@ -35,6 +36,7 @@ pub mod reference;
 mod typed;
 pub mod value;
 
+pub use environment::{Environment, variable_of};
 pub use loaded::{Loaded, Setting};
 pub use read::{ConfigError, Problem};
 
@@ -53,6 +55,8 @@ pub struct ServeConfig {
     pub max_clock_leap: Duration,
     /// This node's number, unique in the cluster; at least 1.
     pub node_id: u64,
+    /// `node_id` was, or is to be, taken from the host name.
+    pub node_id_from_hostname: bool,
     /// Name of the cluster; nodes of another name are refused.
     pub cluster_name: String,
     /// Directory of everything the node stores; one per node, on a local disk.
@@ -79,6 +83,8 @@ pub struct ServeConfig {
     pub join: bool,
     /// A node that comes back with an empty disk gets its vote without an operator.
     pub auto_replace: bool,
+    /// A node in `peers` that is not a member of the running cluster becomes one without an operator.
+    pub auto_join: bool,
     /// Start although the node's own record says that its log lost acknowledged entries (a single node only).
     pub accept_data_loss: bool,
     /// Let everybody who sends no token do everything.
@@ -265,6 +271,7 @@ impl Default for ServeConfig {
             max_clock_skew: Duration::from_millis(500),
             max_clock_leap: Duration::from_secs(60),
             node_id: 1,
+            node_id_from_hostname: false,
             cluster_name: "punctual".into(),
             data_dir: PathBuf::from("./punctual-data"),
             disk_reserve: None,
@@ -278,6 +285,7 @@ impl Default for ServeConfig {
             peers: Vec::new(),
             join: false,
             auto_replace: true,
+            auto_join: false,
             accept_data_loss: false,
             insecure_no_auth: false,
             admin_token_file: None,
@@ -335,6 +343,8 @@ pub struct Overrides {
     pub log_level: Option<String>,
     /// `--log-format`.
     pub log_format: Option<LogFormat>,
+    /// Overrides the file too, but not the flags.
+    pub environment: Environment,
 }
 
 impl Overrides {

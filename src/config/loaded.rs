@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::environment::Sources;
 use super::keys::keys;
 use super::read::{self, PEERS, Places};
 use super::{ConfigError, Overrides, Problem, ServeConfig};
@@ -17,7 +18,8 @@ pub struct Loaded {
     pub config: ServeConfig,
     file: Option<PathBuf>,
     places: Places,
-    given: Vec<(&'static str, &'static str)>,
+    /// Keys that do not come from the file. The first entry of a key counts.
+    given: Sources,
 }
 
 /// One key as a node would go by it.
@@ -45,14 +47,35 @@ impl Loaded {
                 read::parse(&text).map_err(|problems| ConfigError::in_file(path, problems))?
             }
         };
+        let environment = &flags.environment;
+        let mut given: Sources = flags
+            .given()
+            .map(|(key, flag)| (key, flag.to_owned()))
+            .collect();
+        given.extend(
+            environment
+                .apply(&mut config)
+                .map_err(ConfigError::in_flags)?,
+        );
         config.overlay(flags);
+        if config.node_id_from_hostname {
+            let id = environment.node_id();
+            config.node_id = id.map_err(|problem| ConfigError::in_flags(vec![problem]))?;
+            given.insert(
+                0,
+                ("node_id", format!("host name {}", environment.host_name)),
+            );
+        }
+        let is_set = |key: &str| places.contains_key(key) || given.iter().any(|(k, _)| *k == key);
+        let derived = environment.fit_memory(&mut config, is_set);
+        given.extend(derived);
         let mut problems = config.read_secret_file();
         problems.extend(config.check());
         let loaded = Self {
             config,
             file: file.map(Path::to_path_buf),
             places,
-            given: flags.given().collect(),
+            given,
         };
         loaded.refuse(problems)?;
         Ok(loaded)
@@ -87,7 +110,7 @@ impl Loaded {
 
     fn source(&self, key: &str) -> String {
         if let Some((_, name)) = self.given.iter().find(|(given, _)| *given == key) {
-            return (*name).to_owned();
+            return name.clone();
         }
         match (&self.file, self.place(key)) {
             (Some(file), Some((line, _))) => format!("{}:{line}", file.display()),

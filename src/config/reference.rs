@@ -9,7 +9,8 @@ const HEAD: &str = "\
 # Generated from src/config/keys.rs. Do not edit by hand.
 #
 # A key that is commented out has no default. Every change needs a restart of the node.
-# Flags of `punctual serve` override the file. Unknown keys are rejected.
+# Environment variables such as PUNCTUAL_RAFT_HEARTBEAT override the file, and flags override both.
+# Unknown keys are rejected.
 ";
 
 const PEERS: [&str; 2] = [
@@ -71,9 +72,15 @@ pub(super) fn page() -> String {
     let mut out = String::from(
         "# Configuration reference\n\n\
          <!-- Generated from src/config/keys.rs. Do not edit by hand. -->\n\n\
-         `punctual serve --config FILE` reads these keys from a TOML file. Flags override the file, and every change needs a\n\
+         `punctual serve --config FILE` reads these keys from a TOML file. Every change needs a\n\
          restart. `punctual config check` validates a file, and `punctual config dump` shows the values in effect.\n\
          [`config/reference.toml`](../../config/reference.toml) has the same content as a file that you can copy.\n\n\
+         ## Environment variables\n\n\
+         Every key has a variable: `raft.heartbeat` is `PUNCTUAL_RAFT_HEARTBEAT`. Variables override the file, and flags override\n\
+         both. With `PUNCTUAL_DATA_DIR` set, no file is needed. Text needs no quotes, lists may be comma-separated, and an empty\n\
+         variable is ignored. `PUNCTUAL_PEERS` is a TOML list: `[{id = 1, peer_addr = \"a:7170\", api_url = \"http://a:7070\"}]`.\n\n\
+         Under a cgroup memory limit, `store.cache_bytes` defaults to a quarter of the limit. The defaults of\n\
+         `store.write_buffer_bytes`, `bounds.connections_max` and `bounds.waiting_claims_max` shrink to fit.\n\n\
          ## General\n",
     );
     let mut section = "";

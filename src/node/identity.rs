@@ -128,17 +128,25 @@ pub(super) fn enter(
     rt.spawn("entrance", Box::pin(task)).into()
 }
 
-/// Founds a cluster with the nodes in `[[peers]]` or, with a drawn id, asks them for the place of the lost voter.
+/// Founds a cluster with the nodes in `[[peers]]`, or asks them for a place: that of the lost voter, or a new one.
+///
+/// With `auto_join` it tries both, because an empty node cannot know whether the cluster exists.
 async fn enter_by_peers(config: &ServeConfig, node: &TokioNode) {
-    if is_drawn(config) {
-        let others = config.peers.iter().filter(|peer| peer.id != config.node_id);
-        let others = others.map(|peer| peer.peer_addr.clone()).collect();
-        if let Err(holder) = node.take_place(own_address(config), others).await {
-            end_process_taken(holder);
+    let asking = async {
+        if is_drawn(config) || config.auto_join {
+            let others = config.peers.iter().filter(|peer| peer.id != config.node_id);
+            let others = others.map(|peer| peer.peer_addr.clone()).collect();
+            if let Err(holder) = node.take_place(own_address(config), others).await {
+                end_process_taken(holder);
+            }
         }
-    } else if !config.join {
-        node.found_with(members(config)).await;
-    }
+    };
+    let founding = async {
+        if !is_drawn(config) && !config.join {
+            node.found_with(members(config)).await;
+        }
+    };
+    futures::future::join(asking, founding).await;
 }
 
 /// A node without `[[peers]]` learns from the leader that a voter has its `node_id`. It restarts under a drawn id, and asks
@@ -192,7 +200,7 @@ pub(super) fn presence(
 ) -> Result<Presence, NodeError> {
     let births = Arc::new(Births::open(data.path(), rt.random_u64())?);
     let (told, known) = (config.clone(), Arc::clone(&births));
-    let state = Arc::clone(replica);
+    let (state, auto_join) = (Arc::clone(replica), config.auto_join);
     let founders: BTreeSet<u64> = match is_drawn(config) || (config.join && config.peers.is_empty())
     {
         true => BTreeSet::new(),
@@ -209,6 +217,7 @@ pub(super) fn presence(
             Standing {
                 level: state.cluster.level(),
                 cluster_id: state.cluster.id,
+                is_tentative: auto_join && state.membership.is_none(),
                 ..Standing::of(&state.as_applied(), &founders)
             }
         }),

@@ -23,6 +23,7 @@ mod certificates;
 mod clock;
 mod data_dir;
 mod disk;
+mod environment;
 mod full_disk;
 mod http_calls;
 mod identity;
@@ -38,6 +39,7 @@ mod unreadable;
 mod upkeep;
 
 pub use data_dir::{DataDir, DataDirError};
+pub use environment::environment;
 pub use settings::own_address;
 
 use certificates::Certificates;

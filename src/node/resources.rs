@@ -121,11 +121,12 @@ pub(super) fn check_memory(config: &ServeConfig) {
     let Ok(system) = nix::sys::sysinfo::sysinfo() else {
         return;
     };
-    let (there, store) = (system.ram_total(), &config.store);
+    let there = crate::environment::memory_limit().unwrap_or(system.ram_total());
+    let store = &config.store;
     let asked = store.cache_bytes.saturating_add(store.write_buffer_bytes);
     if asked > there {
         tracing::warn!(
-            "store.cache_bytes and store.write_buffer_bytes allow {} MiB, and this machine has {} MiB: lower them, or the \
+            "store.cache_bytes and store.write_buffer_bytes allow {} MiB, and this machine or container has {} MiB: lower them, or the \
              operating system may kill this node",
             asked >> 20,
             there >> 20

@@ -56,6 +56,7 @@ pub(super) fn raft_settings(config: &ServeConfig) -> RaftSettings {
         log_tail_bytes: config.snapshot.log_tail_bytes,
         clock_skew_max_ms: ms(config.max_clock_skew),
         auto_replace: config.auto_replace,
+        auto_join: config.auto_join,
         ..RaftSettings::default()
     }
 }

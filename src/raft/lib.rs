@@ -39,6 +39,7 @@ mod divergence;
 mod founding;
 mod incoming;
 mod invite;
+mod join;
 mod log;
 mod loss;
 mod machine;

@@ -17,7 +17,7 @@ use super::message::{Reply, Request};
 use super::node::{RaftNode, Shared};
 use super::runtime::NodeRuntime;
 use super::transport::Lane;
-use super::{MembershipError, NodeAddress, clocks};
+use super::{ConsensusStatus, MembershipError, NodeAddress, clocks};
 use punctual_base::canary::planted;
 use punctual_base::time::Millis;
 
@@ -103,11 +103,18 @@ pub(super) async fn step<R: NodeRuntime>(
         return Ok(Progress::Votes);
     }
     let Some((&old, at)) = namesakes(&members.voters, id).next() else {
+        if shared.settings.auto_join {
+            return super::join::step(shared, id, address).await;
+        }
         let NodeAddress { peer, api } = address;
         return Ok(Progress::Waits(format!(
             "no voter has node_id {name}; to add this node: punctual cluster add-member --node {id} --peer {peer} --api {api}"
         )));
     };
+    if id == name {
+        // This id may have voted before. The node draws a new one when a member recognises its name.
+        return Ok(Progress::Waits(format!("voter {old} has node_id {name}")));
+    }
     if answers(shared, old, at).await && !planted("living_name_taken") {
         // A learner that stops would keep the feature level from rising.
         remove(shared, id).await?;
@@ -156,20 +163,7 @@ pub(super) async fn exchange<R: NodeRuntime>(
     }
     voters.insert(new, address.clone());
     check_majority(shared, &voters).await?;
-    // Against what was committed a moment ago: under load a learner never has the very last entry.
-    tokio::time::sleep(PAUSE).await;
-    let now = shared.status();
-    let applied = now.replicated.get(&new).copied().flatten();
-    if applied < before.committed {
-        return Err(MembershipError::Behind {
-            id: new,
-            applied,
-            needed: before.committed.unwrap_or(0),
-        });
-    }
-    if now.members != before.members {
-        return Err(MembershipError::InProgress);
-    }
+    wait_until_caught_up(shared, new, &before).await?;
     shared
         .change(
             ChangeMembers::ReplaceAllVoters(voters.into_keys().collect()),
@@ -181,6 +175,28 @@ pub(super) async fn exchange<R: NodeRuntime>(
         new,
         "replaced a lost disk: the new node votes, the old one is removed"
     );
+    Ok(())
+}
+
+/// Gives learner `id` a moment to receive what was committed `before`: under load it never has the very last entry.
+pub(super) async fn wait_until_caught_up<R: NodeRuntime>(
+    shared: &Shared<R>,
+    id: u64,
+    before: &ConsensusStatus,
+) -> Result<(), MembershipError> {
+    tokio::time::sleep(PAUSE).await;
+    let now = shared.status();
+    let applied = now.replicated.get(&id).copied().flatten();
+    if applied < before.committed {
+        return Err(MembershipError::Behind {
+            id,
+            applied,
+            needed: before.committed.unwrap_or(0),
+        });
+    }
+    if now.members != before.members {
+        return Err(MembershipError::InProgress);
+    }
     Ok(())
 }
 
@@ -198,6 +214,10 @@ impl<R: NodeRuntime> RaftNode<R> {
         }
         .encode();
         let (mut leader, mut said) = (None, String::new());
+        let purpose = match shared.id == name_of(shared.id) {
+            true => "joining the cluster",
+            false => "replacing a lost disk",
+        };
         for other in others.iter().cycle() {
             tokio::time::sleep(PAUSE).await;
             let status = shared.status();
@@ -227,7 +247,7 @@ impl<R: NodeRuntime> RaftNode<R> {
                 _ => "looking for the leader".to_owned(),
             };
             if waits != said {
-                tracing::info!("replacing a lost disk: {waits}");
+                tracing::info!("{purpose}: {waits}");
                 said = waits;
             }
         }

@@ -50,6 +50,8 @@ pub struct RaftSettings {
     pub leader_restore: bool,
     /// Whether a node with an empty disk gets the vote of its name without an operator.
     pub auto_replace: bool,
+    /// Whether the leader adds a node that asks for a place and has a new name.
+    pub auto_join: bool,
     /// The highest feature level that this node reads. The simulation lowers it to play an older build.
     pub reads: u16,
 }
@@ -79,6 +81,7 @@ impl Default for RaftSettings {
             clock_skew_max_ms: 500,
             leader_restore: false,
             auto_replace: true,
+            auto_join: false,
             reads: punctual_base::record::level(),
         }
     }

@@ -162,6 +162,7 @@ impl Api {
         let now = self.leader.now();
         let mut open: BTreeMap<(&str, &str), u64> = BTreeMap::new();
         let mut waits: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut backlogs: BTreeMap<&str, u64> = BTreeMap::new();
         let mut lines = 0;
         for (place, (no, name)) in queues.iter().enumerate() {
             let name = if place < QUEUES_MAX { name } else { OTHER };
@@ -177,6 +178,7 @@ impl Api {
             ] {
                 *open.entry((name, state)).or_default() += count;
             }
+            *backlogs.entry(name).or_default() += super::backlog::slots_wanted(&reader, *no, now);
             lines += reader.lines_of(*no).filter(|(_, c)| c.ready > 0).count();
             let oldest = match depth.ready > 0 && lines <= LINES_READ {
                 true => reader.oldest_ready(*no)?,
@@ -187,6 +189,9 @@ impl Api {
         }
         for ((queue, state), count) in open {
             all.push(NodeMetric::Executions.figure(&[queue, state], Value::Whole(count)));
+        }
+        for (queue, count) in backlogs {
+            all.push(NodeMetric::Backlog.figure(&[queue], Value::Whole(count)));
         }
         for (queue, ms) in waits {
             all.push(NodeMetric::OldestReady.figure(&[queue], Value::seconds(ms)));

@@ -201,3 +201,26 @@ async fn each_way_in_which_work_ends_is_counted_on_the_leader_alone() {
     assert!(leader.contains_key("punctual_leader_claims_waiting"));
     assert!(!other.contains_key("punctual_leader_claims_waiting"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_backlog_counts_only_work_that_more_workers_could_take() {
+    let nodes = Nodes::two(7).await;
+    for id in ["a", "b", "c", "d", "e"] {
+        nodes.submit(id).await;
+    }
+    assert_eq!(nodes.claim(0, "w", 2, 60_000).await.len(), 2);
+    let backlog = async || {
+        let answer = nodes.ask(0, "GET", "/metrics", &Value::Null).await;
+        let page = String::from_utf8(answer.must(200).reply.body.to_vec()).expect("text");
+        series(&page)["punctual_queue_backlog{queue=\"q\"}"].to_string()
+    };
+    assert_eq!(backlog().await, "5");
+    nodes
+        .good("PUT /v1/queues/q", &json!({"max_leased": 3}))
+        .await;
+    assert_eq!(backlog().await, "3");
+    nodes
+        .good("POST /v1/queues/q:pause", &json!({"reason": "test"}))
+        .await;
+    assert_eq!(backlog().await, "2", "running jobs keep their workers");
+}

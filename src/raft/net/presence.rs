@@ -60,6 +60,8 @@ pub struct Standing {
     pub members: BTreeSet<u64>,
     /// The log entry that made them members; `None` before the first.
     pub members_at: Option<u64>,
+    /// `members` may name nodes that have yet to join. Their births are not noted, or they would later count as removed.
+    pub is_tentative: bool,
 }
 
 impl Standing {
@@ -214,7 +216,7 @@ impl Presence {
             return known == birth;
         }
         let now = (self.standing)();
-        if !now.members.contains(&node) {
+        if now.is_tentative || !now.members.contains(&node) {
             return true;
         }
         let births = Arc::clone(&self.births);

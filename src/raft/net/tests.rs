@@ -64,6 +64,7 @@ fn standing() -> Standing {
         cluster_id: 7,
         members: BTreeSet::from([1, 2]),
         members_at: Some(0),
+        is_tentative: false,
     }
 }
 

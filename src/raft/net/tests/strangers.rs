@@ -202,6 +202,22 @@ async fn a_removed_node_is_told_and_one_that_is_missing_from_an_old_list_is_not(
     }
 }
 
+#[tokio::test]
+async fn a_peer_that_has_yet_to_join_is_not_noted_as_a_member() {
+    for is_tentative in [false, true] {
+        let mut births = None;
+        let joining = |own: &mut Presence| {
+            births = Some(Arc::clone(&own.births));
+            own.standing = know(Standing {
+                is_tentative,
+                ..standing()
+            });
+        };
+        assert!(greet(joining, |_| {}).await.0.is_ok());
+        assert_eq!(births.expect("set").of(2).is_none(), is_tentative);
+    }
+}
+
 #[test]
 fn a_node_ends_by_the_word_of_most_others_and_of_members_only() {
     let mut own = presence("c", 1, 1_000, &Arc::default());

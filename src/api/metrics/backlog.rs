@@ -1,0 +1,30 @@
+//! The backlog of a queue, as an autoscaler needs it: the number of worker slots that the queue could use now.
+
+use punctual_base::ids::QueueNo;
+use punctual_base::time::Timestamp;
+use punctual_model::policy::PauseInfo;
+use punctual_state::resident::Resident;
+
+/// Running executions, plus the ready ones that no pause or `max_leased` of the queue, a tenant or the cluster holds back.
+pub(super) fn slots_wanted(resident: &Resident, no: QueueNo, now: Timestamp) -> u64 {
+    let Some(queue) = resident.queues.get(&no) else {
+        return 0;
+    };
+    let is_paused = |pause: Option<&PauseInfo>| pause.is_some_and(|pause| pause.holds_at(now));
+    let is_stopped =
+        is_paused(resident.cluster.paused.as_ref()) || is_paused(queue.paused.as_ref());
+    let (mut running, mut wanted) = (0_u64, 0_u64);
+    for (tenant, counts) in resident.lines_of(no) {
+        let limit = match resident.tenants.get(&tenant) {
+            Some(row) if !is_stopped && !is_paused(row.paused.as_ref()) => {
+                row.spec.max_leased.unwrap_or(u64::MAX)
+            }
+            _ => 0,
+        };
+        let open = counts.leased.saturating_add(counts.ready);
+        running = running.saturating_add(counts.leased);
+        wanted = wanted.saturating_add(open.min(limit).max(counts.leased));
+    }
+    let limit = queue.spec.max_leased.unwrap_or(u64::MAX);
+    wanted.min(limit).max(running)
+}
