@@ -82,6 +82,8 @@ pub(crate) enum Kind {
     Json,
     /// An object of strings, as one name and value per line with this separator.
     Pairs(&'static str),
+    /// Values separated by commas.
+    List,
     /// One of these words, or nothing.
     Choice(&'static [&'static str]),
 }
@@ -108,6 +110,18 @@ const PAYLOAD: Field = field(
     "Payload",
     "JSON that is passed to the worker.",
     Kind::Json,
+);
+const LABELS: Field = field(
+    "/labels",
+    "Labels",
+    "One name=value per line.",
+    Kind::Pairs("="),
+);
+const ATTEMPTS: Field = field(
+    "/retry/max_attempts",
+    "Maximum attempts",
+    "Including the first one.",
+    Kind::Number,
 );
 const QUEUE: Field = field(
     "/queue",
@@ -294,7 +308,9 @@ const ACTIONS: &[Action] = &[
                 field("/kind", "Kind", "Selects the worker's handler.", Kind::Text),
                 QUEUE,
                 PAYLOAD,
+                LABELS,
                 DELAY,
+                ATTEMPTS,
                 PRIORITY,
                 REASON,
             ],

@@ -20,6 +20,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("explainSchedule", "schedule explain"),
     ("listExecutions", "execution list"),
     ("getExecution", "execution get"),
+    ("getExecutionLogs", "execution logs"),
     ("explainExecution", "execution explain"),
     ("groupDeadLetters", "execution dead-letters"),
     ("listOperations", "operation list"),

@@ -5,6 +5,7 @@
 
 mod next;
 mod request;
+mod selection;
 
 use askama::Template;
 use punctual_api::call::parse_query;
@@ -197,6 +198,7 @@ impl<'a> Doing<'a> {
             ("createOperation", Some("cancel")) => "Cancel executions",
             ("createOperation", Some("pause_schedules")) => "Pause schedules",
             ("createOperation", Some("resume_schedules")) => "Resume schedules",
+            ("replayExecution", _) if self.visitor.param("/force").is_some() => "Run again",
             _ => self.action.verb,
         }
     }
@@ -294,7 +296,11 @@ impl<'a> Doing<'a> {
             about: self.target.about,
             object: self.object(),
             back: self.back(),
-            given: self.given(),
+            given: Vec::from_iter(
+                self.given()
+                    .into_iter()
+                    .filter(|(place, _)| *place != "/force"),
+            ),
             inputs: self.inputs(sent, problem.as_ref()),
             revision: revision.unwrap_or_default(),
             key: self.visitor.name(),
@@ -338,6 +344,7 @@ pub(crate) async fn posted(visitor: &Visitor) -> Result<Reply, Refused> {
     match visitor.path() {
         "/sign-in" => return session::sign_in(visitor).await,
         "/sign-out" => return session::sign_out(visitor).await,
+        "/do/selected" => return selection::posted(visitor).await,
         _ => {}
     }
     let doing = Doing::new(visitor).await?;

@@ -175,8 +175,8 @@ impl Frame {
         Mark::named(word)
     }
 
-    pub(crate) fn json(&self, json: &Json) -> String {
-        show::json(json)
+    pub(crate) fn payload(&self, json: &Json) -> Report {
+        Report::of_payload(json)
     }
 
     pub(crate) fn report(&self, json: &Json) -> Report {
@@ -235,10 +235,10 @@ impl fmt::Display for Button {
         let Some((address, action, verb)) = &self.0 else {
             return Ok(());
         };
-        let class = if action.is_grave {
-            "button grave"
-        } else {
-            "button"
+        let class = match action.call {
+            _ if action.is_grave => "button grave",
+            "createSchedule" | "submitExecution" | "triggerSchedule" => "button primary",
+            _ => "button",
         };
         write!(
             f,

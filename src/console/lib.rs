@@ -14,12 +14,14 @@ mod form;
 mod frame;
 mod navigation;
 mod pages;
+mod plot;
 mod pointers;
 mod recent;
 mod report;
 mod session;
 mod show;
 mod svg;
+mod terminal;
 #[cfg(test)]
 mod tests;
 mod visitor;
@@ -34,8 +36,14 @@ use punctual_api::reply::Reply;
 use crate::recent::Recent;
 use crate::visitor::{Refused, Visitor};
 
-const STYLE: &str = include_str!("assets/console.css");
-const SCRIPT: &str = include_str!("assets/console.js");
+const STYLE: &str = concat!(
+    include_str!("assets/console.css"),
+    include_str!("assets/icons.css")
+);
+const SCRIPT: &str = concat!(
+    include_str!("assets/console.js"),
+    include_str!("assets/execution.js")
+);
 
 /// First parts of the paths that are pages.
 const PLACES: &[&str] = &[
@@ -61,7 +69,7 @@ const PLACES: &[&str] = &[
 ];
 
 /// Nothing from elsewhere is loaded, nothing inline runs, and no other page may frame these.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// The pages of one node.
@@ -97,7 +105,7 @@ async fn answer(api: Arc<Api>, visit: Visit, recent: Arc<Recent>) -> Reply {
         Ok(reply) => reply,
         Err(refused) => pages::refused(&visitor, refused).await,
     };
-    if visitor.is_refresh() {
+    if visitor.is_refresh() && !visitor.path().ends_with("/log") {
         reply = reply.with(
             "x-refresh-after-ms",
             recent.next_turn().as_millis().to_string(),

@@ -103,13 +103,16 @@ impl Frame {
         MENU.iter().map(group).collect()
     }
 
-    /// The current list in each tenant, with its filters. From other pages, the links lead to the tenant's schedules.
+    /// The overview or the current list in each tenant, with its filters. From other pages, the links lead to the tenant's schedules.
     pub(crate) fn tenant_links(&self) -> Vec<Link> {
         let mut pages = MENU.iter().flat_map(|(_, pages)| *pages);
         let here = pages.find(|(path, title)| *title == self.place && LISTS.contains(path));
         let (list, filters) = here.map_or(("schedules", ""), |(path, _)| (path, &self.filters));
         let link = |tenant: &str| Link {
-            address: list_address(tenant, list) + filters,
+            address: match self.place {
+                "Overview" => self.address_in(tenant, ""),
+                _ => list_address(tenant, list) + filters,
+            },
             title: if tenant.is_empty() {
                 "All tenants"
             } else {

@@ -6,9 +6,11 @@ mod across;
 mod cluster;
 mod dead_letters;
 mod drift;
+mod execution;
 mod executions;
 mod find;
 mod forecast;
+mod log;
 mod operations;
 mod overview;
 mod plans;
@@ -65,7 +67,10 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["t", tenant, "schedules", schedule, "versions"] => {
             schedules::versions(visitor, tenant, schedule).await
         }
-        ["t", tenant, "executions", execution] => executions::one(visitor, tenant, execution).await,
+        ["t", tenant, "executions", execution] => execution::page(visitor, tenant, execution).await,
+        ["t", tenant, "executions", execution, "log"] => {
+            log::page(visitor, tenant, execution).await
+        }
         ["t", tenant, "dead-letters", group] => dead_letters::group(visitor, tenant, group).await,
         _ => Err(Refused::no_page()),
     }

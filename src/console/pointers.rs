@@ -68,6 +68,11 @@ impl Field {
                 .map(|(name, value)| format!("{name}{separator}{value}"));
             return lines.collect::<Vec<_>>().join("\n");
         }
+        if self.kind == Kind::List {
+            let items: Vec<Json> = json.parse().unwrap_or_default();
+            let items = items.iter().map(|item| item.text().trim_matches('"'));
+            return items.collect::<Vec<_>>().join(", ");
+        }
         match serde_json::from_str::<String>(json.text()) {
             Ok(text) if self.kind != Kind::Json => text,
             _ => show::json(&json),
@@ -81,6 +86,16 @@ impl Field {
         }
         if let Kind::Pairs(separator) = self.kind {
             return pairs(text, separator);
+        }
+        if self.kind == Kind::List {
+            let words = text.split([',', ' ']).filter(|word| !word.is_empty());
+            let is_status = self.place.starts_with("/http/");
+            let item = |word: &str| match word.parse::<u16>() {
+                Ok(status) if is_status => serde_json::json!(status),
+                _ => serde_json::json!(word),
+            };
+            return Json::from_value(&words.map(item).collect::<Vec<_>>())
+                .map_err(|error| error.to_string());
         }
         let is_number = self.kind == Kind::Number && text.parse::<f64>().is_ok();
         if is_number || self.kind == Kind::Json {

@@ -7,6 +7,7 @@ use askama::filters::HtmlSafe;
 use punctual_wire::{Json, WorkerError};
 
 use crate::show::{self, Escaped};
+use crate::terminal::Terminal;
 
 /// Fields that contain lines of text, with their titles.
 const TEXTS: [(&str, &str); 4] = [
@@ -16,27 +17,39 @@ const TEXTS: [(&str, &str); 4] = [
     ("stderr", "Standard error"),
 ];
 
-/// Blocks of preformatted text, each with a title that may be empty.
-pub(crate) struct Report(Vec<(&'static str, String)>);
+enum Block {
+    /// An error's type and message.
+    Headline(String),
+    Text(String),
+    Json(Json),
+}
+
+/// Blocks, each with a title that may be empty.
+pub(crate) struct Report(Vec<(&'static str, Block)>);
 
 impl Report {
+    /// The value as indented JSON, whatever its fields are.
+    pub(crate) fn of_payload(json: &Json) -> Self {
+        Self(vec![("", Block::Json(json.clone()))])
+    }
+
     pub(crate) fn of(json: &Json) -> Self {
         if let Ok(text) = json.parse::<String>() {
-            return Self(vec![("", text)]);
+            return Self(vec![("", Block::Text(text))]);
         }
         let mut fields: BTreeMap<String, Json> = json.parse().unwrap_or_default();
         let mut blocks = Vec::new();
         for (name, title) in TEXTS {
             if let Some(text) = fields.get(name).and_then(|field| field.parse().ok()) {
                 fields.remove(name);
-                blocks.push((title, text));
+                blocks.push((title, Block::Text(text)));
             }
         }
         if blocks.is_empty() && !json.is_null() {
-            blocks.push(("", show::json(json)));
+            return Self::of_payload(json);
         } else if !fields.is_empty() {
             let rest = Json::from_value(&fields).unwrap_or_default();
-            blocks.push(("Details", show::json(&rest)));
+            blocks.push(("Details", Block::Json(rest)));
         }
         Self(blocks)
     }
@@ -47,7 +60,9 @@ impl Report {
         };
         let headline: Vec<_> = error.kind.into_iter().chain(error.message).collect();
         let mut report = Self::of(&error.details);
-        report.0.insert(0, ("", headline.join(": ")));
+        report
+            .0
+            .insert(0, ("", Block::Headline(headline.join(": "))));
         report
     }
 }
@@ -56,34 +71,46 @@ impl HtmlSafe for Report {}
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (title, text) in self.0.iter().filter(|(_, text)| !text.is_empty()) {
+        for (title, block) in &self.0 {
+            let (class, html) = match block {
+                Block::Headline(text) => ("headline", rendered(text)),
+                Block::Text(text) => ("terminal", rendered(text)),
+                Block::Json(json) => ("json", highlighted(&show::json(json))),
+            };
+            if html.is_empty() {
+                continue;
+            }
             if !title.is_empty() {
                 write!(f, "<p class=\"caption\">{title}</p>")?;
             }
-            write!(f, "<pre tabindex=\"0\">{}</pre>", Escaped(&printable(text)))?;
+            write!(f, "<pre class=\"{class}\" tabindex=\"0\">{html}</pre>")?;
         }
         Ok(())
     }
 }
 
-/// Removes terminal colour codes and other control characters. A carriage return starts a new line.
-fn printable(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        match c {
-            // A control sequence (ECMA-48): parameters, then one final character.
-            '\u{1b}' if chars.next_if_eq(&'[').is_some() => {
-                while chars.next_if(|c| (' '..='?').contains(c)).is_some() {}
-                chars.next_if(|c| ('@'..='~').contains(c));
+fn rendered(text: &str) -> String {
+    let mut terminal = Terminal::default();
+    terminal.write(text);
+    terminal.into_html()
+}
+
+/// Marks the field names in indented JSON, where each starts its line.
+fn highlighted(json: &str) -> String {
+    let line = |line: &str| {
+        let mut values = serde_json::Deserializer::from_str(line).into_iter::<String>();
+        let end = values
+            .next()
+            .and_then(Result::ok)
+            .map(|_| values.byte_offset());
+        match end.and_then(|end| line.split_at_checked(end)) {
+            Some((name, rest)) if rest.starts_with(':') => {
+                format!("<var>{}</var>{}", Escaped(name), Escaped(rest))
             }
-            '\r' if chars.peek() != Some(&'\n') => out.push('\n'),
-            '\n' | '\t' => out.push(c),
-            _ if c.is_control() => {}
-            _ => out.push(c),
+            _ => Escaped(line).to_string(),
         }
-    }
-    out
+    };
+    json.split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -97,8 +124,8 @@ mod tests {
         let shown = Report::of_error(&serde_json::from_str(error).unwrap()).to_string();
         for part in [
             ">KeyError: &lt;card&gt;</pre>",
-            "Stack trace</p><pre tabindex=\"0\">Traceback:\n  line 3</pre>",
-            ">red\n50%</pre>",
+            "Stack trace</p><pre class=\"terminal\" tabindex=\"0\">Traceback:\n  line 3</pre>",
+            "<span class=\"bold fg1\">red</span>\n50%</pre>",
             "12345678901234567890",
         ] {
             assert!(shown.contains(part), "{part}\n{shown}");
@@ -108,8 +135,8 @@ mod tests {
     #[test]
     fn other_values_stay_json() {
         let shown = |text| Report::of(&serde_json::from_str(text).unwrap()).to_string();
-        assert!(shown(r#"{"output":[1]}"#).contains("&quot;output&quot;: ["));
-        assert_eq!(shown("7"), "<pre tabindex=\"0\">7</pre>");
+        assert!(shown(r#"{"output":[1]}"#).contains("&quot;output&quot;</var>: ["));
+        assert_eq!(shown("7"), "<pre class=\"json\" tabindex=\"0\">7</pre>");
         assert_eq!(shown("null"), "");
     }
 }

@@ -140,7 +140,8 @@ impl Visitor {
 
     /// The name under which others may get the same page; `None`: it is for this visitor alone, as forms are.
     pub(crate) fn shared_as(&self) -> Option<String> {
-        if !self.is_refresh() || self.path().starts_with("/do/") {
+        // An empty part of a log is out of date as soon as the job prints again.
+        if !self.is_refresh() || self.path().starts_with("/do/") || self.path().ends_with("/log") {
             return None;
         }
         Some(format!(

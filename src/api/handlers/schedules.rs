@@ -198,6 +198,7 @@ fn reads() -> Vec<Route> {
             .narrows()
             .reads()
             .param("count", "integer", "How many.")
+            .param("tenant", "string", "Only schedules of this tenant.")
             .gives::<wire::UpcomingOccurrences>(
                 200,
                 "The next occurrence of each schedule that fires soon.",

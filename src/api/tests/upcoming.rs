@@ -42,6 +42,11 @@ async fn the_next_occurrences_come_by_time_from_every_level_of_the_due_index() {
     );
     let next = node.ask("GET", "/v1/upcoming?count=2", "").await.must(200);
     assert_eq!(names(&next.body["occurrences"]), ["sooner", "soon"]);
+    for (tenant, count) in [("default", 5), ("other", 0)] {
+        let path = format!("/v1/upcoming?tenant={tenant}");
+        let next = node.ask("GET", &path, "").await.must(200);
+        assert_eq!(names(&next.body["occurrences"]).len(), count);
+    }
     node.ask("GET", "/v1/upcoming?count=0", "").await.must(400);
 }
 

@@ -1,6 +1,6 @@
 //! The fields of the schedule form, in groups.
 
-use super::{Field, Kind, PAYLOAD, PRIORITY, QUEUE, REASON, field};
+use super::{ATTEMPTS, Field, Kind, LABELS, PAYLOAD, PRIORITY, QUEUE, REASON, field};
 
 /// An existing schedule cannot be renamed.
 pub(super) const SCHEDULE: &[Field] = NEW_SCHEDULE.split_at(1).1;
@@ -16,12 +16,7 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "For example billing.close. Generated if empty.",
     ),
     text("/description", "Description", ""),
-    field(
-        "/labels",
-        "Labels",
-        "One name=value per line.",
-        Kind::Pairs("="),
-    ),
+    LABELS,
     text(
         "/rule/cron",
         "Cron expression",
@@ -87,12 +82,18 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "Name of the secret for Standard Webhooks signatures.",
     ),
     field(
-        "/retry/max_attempts",
-        "Maximum attempts",
-        "Including the first one.",
-        Kind::Number,
-    )
-    .starts("Failures"),
+        "/http/expect",
+        "Statuses that mean success",
+        "For example 200, 404. If empty, 200 to 299.",
+        Kind::List,
+    ),
+    field(
+        "/http/retry_on",
+        "Further statuses to retry",
+        "408, 425, 429 and 500 to 599 are always retried.",
+        Kind::List,
+    ),
+    ATTEMPTS.starts("Failures"),
     text(
         "/timeouts/attempt",
         "Attempt timeout",

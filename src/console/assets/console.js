@@ -21,7 +21,7 @@ function ages() {
 setInterval(ages, 1000);
 
 // News: the same address once more; parts that are in use stay as they are until the next time.
-const isInUse = part => part.contains(document.activeElement) || part.querySelector('tr:hover, li:hover, details[open]:hover')
+const isInUse = part => part.contains(document.activeElement) || part.querySelector('tr:hover, li:hover, details[open]:hover, input:checked')
   || (!getSelection().isCollapsed && part.contains(getSelection().anchorNode));
 async function news() {
   if (document.hidden) return setTimeout(news, 1000);
@@ -37,6 +37,8 @@ async function news() {
       part.querySelectorAll('details').forEach((it, place) => { if (place in open) it.open = open[place]; });
     }
     shownAt = Date.now();
+    // An execution that has finished does not change any more.
+    if (next.body.dataset.every === '0') return;
     pause = Math.max(every, Number(answer.headers.get('x-refresh-after-ms')));
   } catch {
     pause = Math.min(pause * 2, 120000);
@@ -57,6 +59,11 @@ addEventListener('pageshow', () => document.querySelectorAll('form').forEach(for
 const keys = document.getElementById('keys'), theme = document.documentElement.style;
 keys.hidden = false;
 theme.colorScheme = localStorage.theme || '';
+function switchTheme() {
+  const isDark = theme.colorScheme ? theme.colorScheme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches;
+  localStorage.theme = theme.colorScheme = isDark ? 'light' : 'dark';
+}
+Object.assign(document.getElementById('theme') ?? {}, { hidden: false, onclick: switchTheme });
 let isGoing = false, row = -1;
 addEventListener('keydown', event => {
   if (event.ctrlKey || event.metaKey || event.altKey || /^(INPUT|TEXTAREA|SELECT)$/.test(event.target.tagName)) return;
@@ -72,8 +79,7 @@ addEventListener('keydown', event => {
     keys.open = !keys.open;
     keys.scrollIntoView();
   } else if (event.key === 't') {
-    const isDark = theme.colorScheme ? theme.colorScheme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches;
-    localStorage.theme = theme.colorScheme = isDark ? 'light' : 'dark';
+    switchTheme();
   } else if (event.key === 'g') {
     isGoing = true;
   } else if (event.key === 'e') {

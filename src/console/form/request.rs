@@ -120,6 +120,7 @@ impl Doing<'_> {
         for (place, text) in self.given() {
             let value = match place {
                 "/filter/state" => Json::from_value(&text.split(',').collect::<Vec<_>>()),
+                "/force" => Json::from_value(&(text == "true")),
                 _ => Json::from_value(&text),
             };
             body.set(place, value.unwrap_or_default());

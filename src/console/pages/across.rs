@@ -7,7 +7,8 @@ use punctual_wire::{Page, Tenant};
 use serde::de::DeserializeOwned;
 
 use super::{List, ROWS, of_tenant};
-use crate::navigation::{TENANTS, list_address};
+use crate::frame::Frame;
+use crate::navigation::{Link, TENANTS, list_address};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
@@ -37,6 +38,20 @@ pub(super) async fn tenants(
     let names = page.items.into_iter().filter_map(|it| it.tenant);
     let next = page.next_cursor.map(|cursor| next_page(visitor, &cursor));
     Ok((names.collect(), next))
+}
+
+/// In the view of all tenants, a link to the form of `call` for each tenant.
+pub(super) fn in_each_tenant(visitor: &Visitor, f: &Frame, call: &str) -> Vec<Link> {
+    if !f.tenant.is_empty() || !visitor.may(call) {
+        return Vec::new();
+    }
+    let back = encoded(&visitor.address());
+    let link = |tenant: &String| Link {
+        address: format!("/do/{call}?tenant={}&back={back}", encoded(tenant)),
+        title: tenant.clone(),
+        is_current: false,
+    };
+    f.tenants.names.iter().map(link).collect()
 }
 
 fn next_page(visitor: &Visitor, cursor: &str) -> String {

@@ -50,6 +50,7 @@ struct Group<'a> {
     /// On all of them.
     actions: [Button; 2],
     list: List<(Execution, Button)>,
+    selection: Option<String>,
 }
 
 pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, Refused> {
@@ -86,5 +87,6 @@ pub(super) async fn group(visitor: &Visitor, tenant: &str, name: &str) -> Result
         }),
         group: found.items.into_iter().find(|group| group.group == name),
         list: list.map(with_button),
+        selection: visitor.selection_address(),
     })
 }

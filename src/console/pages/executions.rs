@@ -1,19 +1,20 @@
-//! Executions: what ran, and why is this one where it is?
+//! The list of executions and its filters.
 
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::time::{Timestamp, duration};
-use punctual_wire::{Execution, ExecutionState, Explanation};
+use punctual_wire::Execution;
 
 use super::across::{self, Part};
-use super::{List, drawn, of_tenant};
+use super::{List, drawn};
 use crate::frame::{Button, Frame};
-use crate::show::encoded;
+use crate::navigation::Link;
 use crate::visitor::{Refused, Visitor};
 
 const TIME: &str = "24h or 2027-03-01 09:00";
 /// Text filters: the API's parameter, the label and an example. Those without an example appear only when they are set.
-const FILTERS: [(&str, &str, &str); 10] = [
+const FILTERS: [(&str, &str, &str); 11] = [
+    ("contains", "Name or id contains", "any"),
     ("label", "Label", "customer=42"),
     ("schedule", "Schedule", "any"),
     ("kind", "Kind", "any"),
@@ -53,6 +54,8 @@ struct All<'a> {
     /// The label that is searched for, which schedules can have too.
     label: &'a str,
     actions: [Button; 2],
+    new: Vec<Link>,
+    selection: Option<String>,
 }
 
 pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
@@ -79,10 +82,13 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     let filters = FILTERS
         .iter()
         .map(|(name, label, example)| (*name, *label, *example, param(name)));
+    let f = &Frame::new(visitor, "Executions", "Executions")
+        .await
+        .for_list();
     drawn(&All {
-        f: &Frame::new(visitor, "Executions", "Executions")
-            .await
-            .for_list(),
+        f,
+        new: across::in_each_tenant(visitor, f, "submitExecution"),
+        selection: visitor.selection_address(),
         list,
         invalid,
         state,
@@ -120,7 +126,7 @@ fn cancel_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Option
     let mut places = Vec::new();
     for (name, value) in query {
         match *name {
-            "finished_from" | "finished_to" | "prefix" => return None,
+            "finished_from" | "finished_to" | "prefix" | "contains" => return None,
             "state" if !value.split(',').all(is_open) => return None,
             _ => places.push(format!("/filter/{name}")),
         }
@@ -134,48 +140,4 @@ fn cancel_all(visitor: &Visitor, tenant: &str, query: &[(&str, &str)]) -> Option
     );
     let button = visitor.button("createOperation", &named);
     (!query.is_empty()).then(|| button.named("Cancel all that match"))
-}
-
-#[derive(Template)]
-#[template(path = "execution.html")]
-struct One<'a> {
-    f: &'a Frame,
-    it: Execution,
-    explained: Option<Explanation>,
-    actions: Vec<Button>,
-}
-
-pub(super) async fn one(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
-    let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
-    let it: Execution = visitor.get(&path, &[]).await?;
-    let explained = match it.state.is_final() {
-        true => None,
-        false => visitor.try_get(&format!("{path}:explain"), &[]).await,
-    };
-    let calls: &[&str] = match it.state {
-        ExecutionState::Waiting => &[
-            "retryExecutionNow",
-            "rescheduleExecution",
-            "cancelExecution",
-        ],
-        ExecutionState::BackingOff => &[
-            "retryExecutionNow",
-            "rescheduleExecution",
-            "cancelExecution",
-        ],
-        ExecutionState::Ready | ExecutionState::Leased => &["cancelExecution"],
-        ExecutionState::DeadLettered => &["replayExecution", "deleteExecution"],
-        _ => &["deleteExecution"],
-    };
-    let named = [("tenant", tenant), ("execution", id)];
-    let every = if it.state.is_final() { 0 } else { 5 };
-    drawn(&One {
-        f: &Frame::new(visitor, "Executions", id).await.every(every),
-        it,
-        explained,
-        actions: calls
-            .iter()
-            .map(|call| visitor.button(call, &named))
-            .collect(),
-    })
 }

@@ -1,15 +1,21 @@
-//! The search box: from a label, an execution id or a part of a schedule's name to a page.
+//! The search box: from a label, an execution id or a part of a name to a page.
 
+use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::Json;
+use punctual_wire::{Execution, Json, Schedule};
 
-use super::of_tenant;
+use super::across::{self, Part};
+use super::{List, drawn, of_tenant};
+use crate::frame::Frame;
 use crate::navigation::Tenants;
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
 /// Goes to an exact match if there is one, and otherwise searches all of the visitor's tenants.
 pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
+    if let Some(part) = visitor.param("contains") {
+        return results(visitor, part).await;
+    }
     let wanted = visitor.param("q").unwrap_or_default().trim();
     let name = encoded(wanted);
     if wanted.contains('=') {
@@ -36,5 +42,30 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
             return Err(Refused::See(format!("/t/{}/{item}", encoded(tenant))));
         }
     }
-    Err(Refused::See(format!("/schedules?contains={name}")))
+    Err(Refused::See(match wanted {
+        "" => "/executions".to_owned(),
+        _ => format!("/find?contains={name}"),
+    }))
+}
+
+#[derive(Template)]
+#[template(path = "find.html")]
+struct Results<'a> {
+    f: &'a Frame,
+    part: &'a str,
+    schedules: List<Part<Schedule>>,
+    executions: List<Part<Execution>>,
+}
+
+/// The schedules and executions of all tenants whose names contain `part`.
+async fn results(visitor: &Visitor, part: &str) -> Result<Reply, Refused> {
+    let filter = [("contains", part)];
+    let (schedules, _) = across::list(visitor, ("", "schedules"), &filter).await?;
+    let (executions, _) = across::list(visitor, ("", "executions"), &filter).await?;
+    drawn(&Results {
+        f: &Frame::new(visitor, "", "Search").await.every(0),
+        part,
+        schedules,
+        executions,
+    })
 }

@@ -4,11 +4,14 @@ use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::width;
 use punctual_wire::{
-    Activity, Cluster, Concern, ConcernObject, Instant, Overview, Upcoming, UpcomingOccurrences,
+    Activity, Cluster, Concern, ConcernObject, Instant, Overview, TenantUsage, Upcoming,
+    UpcomingOccurrences,
 };
 
-use super::drawn;
+use super::executions::OPEN;
+use super::{drawn, of_tenant};
 use crate::frame::Frame;
+use crate::navigation::{Tenants, list_address};
 use crate::show::{encoded, grouped, measured};
 use crate::svg::Bars;
 use crate::visitor::{Refused, Visitor};
@@ -20,33 +23,79 @@ struct Page<'a> {
     /// `None`: no leader answered.
     overview: Option<Overview>,
     upcoming: Vec<Upcoming>,
-    /// `None`: the visitor reaches only a part of it.
-    cluster: Option<Cluster>,
+    /// The tenant that was selected among several; otherwise empty.
+    scope: &'a str,
+    /// Counts, each with its name and the address of the list behind it.
+    tiles: Vec<(&'static str, String, u64)>,
 }
 
 pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
-    let upcoming: UpcomingOccurrences = visitor.get("/v1/upcoming", &[("count", "12")]).await?;
-    let overview: Option<Overview> = visitor.try_get("/v1/overview", &[]).await;
-    // Not asked for in vain: what is denied goes to the audit log.
-    let cluster = match overview.as_ref().is_none_or(|it| it.hour.is_some()) {
-        true => visitor.try_get("/v1/cluster", &[]).await,
-        false => None,
+    let tenants = Tenants::of(visitor).await;
+    let tenant = tenants.select(visitor.param("tenant").unwrap_or_default());
+    let scope = if tenants.names.len() > 1 {
+        tenant.as_str()
+    } else {
+        ""
     };
+    let mut query = vec![("count", "10")];
+    query.extend((!scope.is_empty()).then_some(("tenant", scope)));
+    let upcoming: UpcomingOccurrences = visitor.get("/v1/upcoming", &query).await?;
+    let mut overview: Option<Overview> = visitor.try_get("/v1/overview", &[]).await;
+    if let Some(overview) = overview.as_mut().filter(|_| !scope.is_empty()) {
+        let is_own = |it: &Concern| it.tenant.as_deref().is_none_or(|owner| owner == scope);
+        overview.concerns.retain(is_own);
+    }
+    // Only a token for the whole cluster gets `hour`. A denied request would go to the audit log.
+    let sees_cluster = overview.as_ref().is_none_or(|it| it.hour.is_some());
+    let counts = match tenant.as_str() {
+        "" if sees_cluster => {
+            let cluster: Option<Cluster> = visitor.try_get("/v1/cluster", &[]).await;
+            cluster.map(|it| {
+                [
+                    it.totals.schedules,
+                    it.totals.open_executions,
+                    it.totals.leased,
+                ]
+            })
+        }
+        "" if tenants.has_more => None,
+        "" => usage(visitor, &tenants.names).await,
+        _ => usage(visitor, std::slice::from_ref(&tenant)).await,
+    };
+    let lists = [
+        ("Schedules", "schedules".to_owned()),
+        ("Open executions", format!("executions?state={OPEN}")),
+        ("Running now", "executions?state=leased".to_owned()),
+    ];
+    let tiles = lists.into_iter().zip(counts.into_iter().flatten());
+    let tiles = tiles.map(|((name, list), count)| (name, list_address(&tenant, &list), count));
+    let tiles = tiles.collect();
     drawn(&Page {
         f: &Frame::new(visitor, "Overview", "Overview").await.every(5),
         overview,
         upcoming: upcoming.occurrences,
-        cluster,
+        scope,
+        tiles,
     })
+}
+
+/// The schedules, open executions and running executions of these tenants together.
+async fn usage(visitor: &Visitor, tenants: &[String]) -> Option<[u64; 3]> {
+    let [mut schedules, mut open, mut running] = [0; 3];
+    for tenant in tenants {
+        let usage: TenantUsage = visitor.try_get(&of_tenant(tenant, "usage"), &[]).await?;
+        schedules += usage.schedules;
+        open += usage.open_executions;
+        running += usage.leased;
+    }
+    Some([schedules, open, running])
 }
 
 impl Page<'_> {
     fn heading(&self) -> String {
-        match self
-            .overview
-            .as_ref()
-            .map(|it| it.more + width::to_u64(it.concerns.len()))
-        {
+        match self.overview.as_ref().map(|it| {
+            width::to_u64(it.concerns.len()) + if self.scope.is_empty() { it.more } else { 0 }
+        }) {
             None => "The cluster needs attention".to_owned(),
             Some(0) => "Nothing needs attention".to_owned(),
             Some(1) => "1 problem needs attention".to_owned(),
@@ -64,14 +113,8 @@ impl Page<'_> {
         )
     }
 
-    fn open_executions(&self) -> String {
-        self.executions(super::executions::OPEN, &None)
-    }
-
     fn is_new(&self) -> bool {
-        self.cluster
-            .as_ref()
-            .is_some_and(|it| it.totals.schedules + it.totals.open_executions == 0)
+        !self.tiles.is_empty() && self.tiles.iter().all(|(.., count)| *count == 0)
     }
 
     /// The page on which a concern is dealt with, and the word on the way there.

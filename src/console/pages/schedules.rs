@@ -4,18 +4,21 @@ use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
 use punctual_wire::{
-    ExecutionState, Explanation, Generation, Json, NextOccurrences, OccurrenceRecord, Page,
-    Preview, PreviewResult, Schedule, ScheduleDay, ScheduleDays, ScheduleState, ScheduleStatus,
+    Execution, ExecutionState, Explanation, Generation, Json, NextOccurrences, OccurrenceRecord,
+    Page, Preview, PreviewResult, Schedule, ScheduleDay, ScheduleDays, ScheduleState,
+    ScheduleStatus,
 };
 
 use super::across::{self, Part};
 use super::{List, drawn, of_tenant};
 use crate::frame::{Button, Frame};
+use crate::navigation::Link;
+use crate::plot::{self, Plot};
 use crate::show::{Mark, encoded, measured};
 use crate::visitor::{Refused, Visitor, read};
 
 /// Rows of the history on a schedule's own page.
-const HISTORY: &str = "20";
+const HISTORY: &str = "12";
 /// Times that are shown of what comes.
 const TIMES: &str = "10";
 
@@ -64,7 +67,7 @@ struct All<'a> {
     invalid: Option<String>,
     /// The visible text filters: parameter, label and value.
     filters: Vec<(&'static str, &'static str, &'a str)>,
-    contains: &'a str,
+    new: Vec<Link>,
     state: &'a str,
     last: &'a str,
     actions: Vec<Button>,
@@ -98,10 +101,12 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
         actions.push(visitor.button("createSchedule", &[("tenant", tenant)]));
         actions.extend(on_all(visitor, tenant, &query));
     }
+    let f = &Frame::new(visitor, "Schedules", "Schedules")
+        .await
+        .for_list();
     drawn(&All {
-        f: &Frame::new(visitor, "Schedules", "Schedules")
-            .await
-            .for_list(),
+        f,
+        new: across::in_each_tenant(visitor, f, "createSchedule"),
         list: found.map(|part: Part<Schedule>| Part {
             tenant: part.tenant,
             items: part.items.into_iter().map(Row::of).collect(),
@@ -111,7 +116,6 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
         filters: filters
             .filter(|(name, _, value)| *name != "prefix" || !value.is_empty())
             .collect(),
-        contains: param("contains"),
         state: param("state"),
         last: param("last_outcome"),
         actions,
@@ -192,6 +196,7 @@ struct One<'a> {
     changes: Vec<punctual_wire::ZoneChange>,
     history: Page<OccurrenceRecord>,
     days: Vec<ScheduleDay>,
+    plot: Plot,
     settings: Vec<(&'static str, String)>,
     payload: Option<Json>,
     actions: Vec<Button>,
@@ -233,6 +238,7 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
             .get::<ScheduleDays>(&format!("{path}/days"), &[])
             .await?
             .days,
+        plot: recent_runs(visitor, tenant, name).await,
         row,
         description,
         coming,
@@ -241,6 +247,17 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
         payload,
         actions: actions.map(|call| visitor.button(call, &named)).into(),
     })
+}
+
+async fn recent_runs(visitor: &Visitor, tenant: &str, name: &str) -> Plot {
+    let (path, count) = (of_tenant(tenant, "executions"), plot::RUNS.to_string());
+    let query = [
+        ("schedule", name),
+        ("state", "succeeded,dead_lettered,expired,cancelled"),
+        ("page_size", &count),
+    ];
+    let page: Option<Page<Execution>> = visitor.try_get(&path, &query).await;
+    Plot::of(&page.unwrap_or_default().items)
 }
 
 /// The rule in words, the clock changes ahead, and the next times with what is unusual about them.

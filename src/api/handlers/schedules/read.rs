@@ -102,7 +102,12 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let found = api.long_read(move |api| {
         let reader = api.replica.read();
         let reached = call.rights.tenants_of(&reader);
-        let is_reached = |no| reached.as_ref().is_none_or(|tenants| tenants.contains(&no));
+        let only = call.param("tenant")?;
+        let is_reached = |no| {
+            let name = reader.tenants.get(&no).map(|row| row.id.as_str());
+            reached.as_ref().is_none_or(|tenants| tenants.contains(&no))
+                && (only.is_none() || only == name)
+        };
         let entries = reader.upcoming(reader.now(), count, is_reached)?;
         drop(reader);
         let mut occurrences = Vec::with_capacity(entries.len());

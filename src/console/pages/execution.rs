@@ -1,0 +1,172 @@
+//! The page of one execution: its progress, attempts, error, log and result.
+
+use askama::Template;
+use punctual_api::reply::Reply;
+use punctual_wire::{Attempt, Execution, ExecutionState, Explanation, Json};
+use serde_json::Value;
+
+use super::log::Log;
+use super::{drawn, of_tenant};
+use crate::frame::{Button, Frame};
+use crate::show::{Mark, encoded, measured};
+use crate::visitor::{Refused, Visitor};
+
+#[derive(Template)]
+#[template(path = "execution.html")]
+struct Page<'a> {
+    f: &'a Frame,
+    it: Execution,
+    explained: Option<Explanation>,
+    progress: Option<Progress>,
+    /// `None` if the page has no log; otherwise the log, or why it cannot be read.
+    log: Option<Result<Log, String>>,
+    /// The attempt whose log the address asks for; empty for the latest.
+    attempt: &'a str,
+    actions: Vec<Button>,
+}
+
+pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
+    let path = of_tenant(tenant, &format!("executions/{}", encoded(id)));
+    let it: Execution = visitor.get(&path, &[]).await?;
+    let explained = match it.state.is_final() {
+        true => None,
+        false => visitor.try_get(&format!("{path}:explain"), &[]).await,
+    };
+    // A token without the payload permission gets the basic view. Asking anyway would add a denial to the audit log.
+    let log = if visitor.is_refresh() || (it.state.is_final() && it.attempts.is_empty()) {
+        None
+    } else if it.view == Some(punctual_wire::View::Basic) {
+        Some(Err("Your token cannot read logs or payloads.".to_owned()))
+    } else {
+        match Log::first(visitor, tenant, id).await {
+            Err(Refused::Problem(problem)) => Some(Err(problem.detail)),
+            read => Some(Ok(read?)),
+        }
+    };
+    let name = it.schedule_id.as_ref().unwrap_or(&it.kind);
+    let frame = Frame::new(visitor, "Executions", format!("{name} · {id}")).await;
+    drawn(&Page {
+        f: &frame.every(if it.state.is_final() { 0 } else { 5 }),
+        actions: actions(visitor, it.state, [("tenant", tenant), ("execution", id)]),
+        progress: Progress::of(&it.progress).filter(|_| it.state != ExecutionState::Succeeded),
+        it,
+        explained,
+        log,
+        attempt: visitor.param("attempt").unwrap_or_default(),
+    })
+}
+
+fn actions(visitor: &Visitor, state: ExecutionState, named: [(&str, &str); 2]) -> Vec<Button> {
+    let button = |call| visitor.button(call, &named);
+    match state {
+        ExecutionState::Waiting | ExecutionState::BackingOff => vec![
+            button("retryExecutionNow"),
+            button("rescheduleExecution"),
+            button("cancelExecution"),
+        ],
+        ExecutionState::Ready | ExecutionState::Leased => vec![button("cancelExecution")],
+        ExecutionState::DeadLettered => vec![button("replayExecution"), button("deleteExecution")],
+        ExecutionState::Succeeded | ExecutionState::Cancelled | ExecutionState::Expired => {
+            let forced = [named.as_slice(), &[("/force", "true")]].concat();
+            let again = visitor.button("replayExecution", &forced);
+            vec![again.named("Run again"), button("deleteExecution")]
+        }
+    }
+}
+
+/// An attempt in the timeline.
+struct Row<'a> {
+    attempt: &'a Attempt,
+    mark: Mark,
+    duration: String,
+    /// The bar's start and length, in percent of the timeline.
+    start: u64,
+    length: u64,
+    /// The attempt has an error that the page does not show elsewhere.
+    has_earlier_error: bool,
+}
+
+impl Page<'_> {
+    /// The latest attempt with an error, unless the execution succeeded after all.
+    fn failure(&self) -> Option<&Attempt> {
+        let mut attempts = self.it.attempts.iter().rev();
+        let failed = attempts.find(|attempt| !attempt.error.is_null());
+        failed.filter(|_| self.it.state != ExecutionState::Succeeded)
+    }
+
+    fn timeline(&self) -> Vec<Row<'_>> {
+        let ms =
+            |at: Option<punctual_wire::Instant>| at.map_or(self.f.now_ms(), |at| at.0.millis());
+        let span = |from: i64, to: i64| u64::try_from(to - from).unwrap_or(0);
+        let attempts = &self.it.attempts;
+        let begin = ms(attempts.first().and_then(|first| first.leased_at));
+        let total = span(begin, ms(attempts.last().and_then(|last| last.ended_at))).max(1);
+        let shown_below = self.failure().map(|attempt| attempt.fencing_token);
+        let mut rows = Vec::new();
+        for attempt in attempts {
+            let (from, to) = (ms(attempt.leased_at), ms(attempt.ended_at));
+            let length = (100 * span(from, to) / total).clamp(1, 100);
+            rows.push(Row {
+                attempt,
+                mark: Mark::named(attempt.outcome.as_deref().unwrap_or("running")),
+                duration: measured(span(from, to)),
+                start: (100 * span(begin, from) / total).min(100 - length),
+                length,
+                has_earlier_error: !attempt.error.is_null()
+                    && shown_below != Some(attempt.fencing_token),
+            });
+        }
+        rows
+    }
+}
+
+/// A progress value that can be shown as a bar.
+#[derive(Debug, PartialEq)]
+struct Progress {
+    percent: f64,
+    text: String,
+}
+
+impl Progress {
+    /// Reads a percentage, `{"percent": 40}` or `{"done": 2, "total": 5}`. An object may also have a `message`.
+    fn of(json: &Json) -> Option<Self> {
+        let value: Value = json.parse().ok()?;
+        let (percent, count) = match value.as_f64().or_else(|| value["percent"].as_f64()) {
+            Some(percent) => (percent, None),
+            None => {
+                let names = ["done", "current", "completed"];
+                let done = names.iter().find_map(|name| value[*name].as_f64())?;
+                let total = value["total"].as_f64()?;
+                (100.0 * done / total, Some(format!("{done} of {total}")))
+            }
+        };
+        let message = value["message"].as_str().map(str::to_owned);
+        let parts = [Some(format!("{}%", percent.floor())), count, message];
+        (0.0..=100.0).contains(&percent).then(|| Self {
+            percent,
+            text: Vec::from_iter(parts.into_iter().flatten()).join(" · "),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_share_of_a_whole_becomes_a_progress_bar() {
+        for (json, text) in [
+            ("99.6", Some("99%")),
+            (r#"{"percent":40,"message":"users"}"#, Some("40% · users")),
+            (r#"{"done":1,"total":8}"#, Some("12% · 1 of 8")),
+            (r#"{"done":0,"total":0}"#, None),
+            (r#"{"page":7}"#, None),
+            ("5000", None),
+            (r#""half""#, None),
+            ("null", None),
+        ] {
+            let progress = Progress::of(&serde_json::from_str(json).unwrap());
+            assert_eq!(progress.map(|it| it.text).as_deref(), text, "{json}");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! An execution's log: the part in its page, the parts that the script appends, and the download.
+
+use askama::Template;
+use bytes::Bytes;
+use punctual_api::reply::Reply;
+#[derive(serde::Deserialize)]
+struct LogPage {
+    entries: Vec<LogEntry>,
+    next_cursor: String,
+    finished: bool,
+}
+#[derive(serde::Deserialize)]
+struct LogEntry {
+    attempt: u32,
+    offset: u64,
+    dropped_bytes: u64,
+    text: String,
+}
+
+use super::{drawn, of_tenant};
+use crate::show::encoded;
+use crate::terminal::Terminal;
+use crate::visitor::{Refused, Visitor, problem};
+
+/// A page opens with this much of the end of the log.
+const TAIL_BYTES: &str = "65536";
+/// How long the script's request waits for output. It is below the read timeout of common proxies.
+const WAIT_MS: &str = "15000";
+
+/// One page of the log as HTML.
+#[derive(Template)]
+#[template(path = "log.html")]
+pub(super) struct Log {
+    html: String,
+    /// The address of the part that follows; `None` if the log is complete.
+    next: Option<String>,
+    /// Earlier output of this attempt is not shown.
+    pub(super) is_tail: bool,
+    /// The address of the raw log.
+    pub(super) download: String,
+}
+
+impl Log {
+    /// The log as the execution's page shows it at first.
+    pub(super) async fn first(visitor: &Visitor, tenant: &str, id: &str) -> Result<Self, Refused> {
+        let tail = [("tail_bytes", TAIL_BYTES)];
+        let is_whole = visitor.param("log").is_some() || visitor.param("attempt") == Some("all");
+        Self::read(visitor, (tenant, id), if is_whole { &[] } else { &tail }).await
+    }
+
+    async fn read(
+        visitor: &Visitor,
+        (tenant, id): (&str, &str),
+        query: &[(&str, &str)],
+    ) -> Result<Self, Refused> {
+        let attempt = visitor.param("attempt");
+        let mut query = query.to_vec();
+        query.extend(attempt.map(|attempt| ("attempt", attempt)));
+        let page: LogPage = visitor.get(&api_path(tenant, id), &query).await?;
+
+        // The address of the next part carries the attempt and the colours that this part ends with.
+        let mut shown = visitor.param("shown").and_then(|text| text.parse().ok());
+        let mut terminal = Terminal::resume(visitor.param("style").unwrap_or_default());
+        for entry in &page.entries {
+            let is_only = shown.is_none() && entry.attempt == 1;
+            if shown.replace(entry.attempt) != Some(entry.attempt) && !is_only {
+                terminal.write("\u{1b}[0m");
+                terminal.mark(&format!("Attempt {}", entry.attempt));
+            }
+            if entry.dropped_bytes > 0 {
+                let bytes = crate::show::grouped(entry.dropped_bytes);
+                terminal.mark(&format!(
+                    "{bytes} bytes dropped by the log's size or rate limit"
+                ));
+            }
+            terminal.write(&entry.text);
+        }
+        let address = format!("/t/{}/executions/{}/log", encoded(tenant), encoded(id));
+        let attempt = encoded(attempt.unwrap_or_default());
+        let next = format!(
+            "{address}?attempt={attempt}&cursor={}&shown={}&style={}",
+            encoded(&page.next_cursor),
+            shown.map(|number| number.to_string()).unwrap_or_default(),
+            encoded(&terminal.codes())
+        );
+        let first = page.entries.first();
+        Ok(Self {
+            html: terminal.into_html(),
+            next: (!page.finished).then_some(next),
+            is_tail: first.is_some_and(|entry| entry.offset > entry.dropped_bytes),
+            download: format!("{address}?attempt={attempt}"),
+        })
+    }
+}
+
+fn api_path(tenant: &str, id: &str) -> String {
+    of_tenant(tenant, &format!("executions/{}/logs", encoded(id)))
+}
+
+/// With a cursor, waits for the output after it. Without one, downloads the raw log.
+pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
+    if let Some(cursor) = visitor.param("cursor") {
+        let query = [("cursor", cursor), ("wait_ms", WAIT_MS)];
+        return drawn(&Log::read(visitor, (tenant, id), &query).await?);
+    }
+    let path = api_path(tenant, id) + ":download";
+    let query = Vec::from_iter(visitor.param("attempt").map(|it| ("attempt", it)));
+    let reply = visitor.call("GET", (&path, &query), &[], Bytes::new());
+    match reply.await {
+        reply if reply.status < 300 => Ok(reply),
+        reply => Err(Refused::Problem(Box::new(problem(&reply)))),
+    }
+}
