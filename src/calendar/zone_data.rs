@@ -182,8 +182,8 @@ impl ZoneData {
         let city = |key: &str| key.rsplit('/').next().unwrap_or(key).to_owned();
         let wanted_city = city(&wanted);
         let distance = |key: &str| {
-            let whole = edit_distance(&wanted, key);
-            let by_city = edit_distance(&wanted_city, &city(key));
+            let whole = strsim::levenshtein(&wanted, key);
+            let by_city = strsim::levenshtein(&wanted_city, &city(key));
             // A right city in a wrong or missing region is nearer than most misspellings.
             match whole <= 1 + wanted.len() / 5 {
                 true => Some(whole.min(by_city + 1)),
@@ -247,28 +247,6 @@ fn fixed_offset(wanted: &str) -> Option<String> {
         0 => Some("UTC".to_owned()),
         n => Some(format!("Etc/GMT{sign}{n}")),
     }
-}
-
-/// Levenshtein distance; both texts are short.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.chars().enumerate() {
-        let mut diagonal = i;
-        let mut left = i + 1;
-        for (cb, above) in b.iter().zip(row.iter_mut().skip(1)) {
-            let cost = (diagonal + usize::from(ca != *cb))
-                .min(left + 1)
-                .min(*above + 1);
-            diagonal = *above;
-            *above = cost;
-            left = cost;
-        }
-        if let Some(first) = row.first_mut() {
-            *first = i + 1;
-        }
-    }
-    row.last().copied().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use tar::{EntryType, Header};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::manifest::{FOLDER, Listed, Manifest, NAME};
@@ -21,11 +22,6 @@ const BLOCK: usize = 512;
 const END: usize = 2 * BLOCK;
 /// Content of one piece.
 const PIECE: usize = 256 * 1024;
-/// The kinds of an entry that are used.
-const FILE: u8 = b'0';
-const DIRECTORY: u8 = b'5';
-/// From here on a length does not fit into eleven octal digits.
-const OCTAL_END: u64 = 1 << 33;
 
 /// Makes the archive of a checkpoint.
 pub struct Packing {
@@ -87,14 +83,14 @@ impl Packing {
         let (piece, step) = match std::mem::replace(&mut self.step, Step::Done) {
             Step::Folder => {
                 let name = format!("{FOLDER}/");
-                (head(&name, 0, DIRECTORY, time), Step::File(0))
+                (head(&name, 0, EntryType::Directory, time)?, Step::File(0))
             }
             Step::File(place) => match self.manifest.files.get(place) {
                 None => (Vec::new(), Step::Manifest),
                 Some(file) => {
                     let name = format!("{FOLDER}/{}", file.name);
                     let content = Step::Content(place, 0, Box::new(Xxh3::new()));
-                    (head(&name, file.len, FILE, time), content)
+                    (head(&name, file.len, EntryType::Regular, time)?, content)
                 }
             },
             Step::Content(place, offset, sum) => self.content(place, offset, sum)?,
@@ -103,7 +99,7 @@ impl Packing {
                 self.checkpoint.verify()?;
                 let text = self.manifest.render().into_bytes();
                 let len = width::to_u64(text.len());
-                let mut piece = head(NAME, len, FILE, time);
+                let mut piece = head(NAME, len, EntryType::Regular, time)?;
                 piece.extend_from_slice(&text);
                 piece.resize(piece.len() + filling(len) + END, 0);
                 (piece, Step::Done)
@@ -150,47 +146,20 @@ fn filling(len: u64) -> usize {
     (BLOCK - over) % BLOCK
 }
 
-/// Puts `bytes` at `at` of a head.
-fn put(head: &mut [u8], at: usize, bytes: &[u8]) {
-    let place = head.get_mut(at..).unwrap_or_default();
-    for (to, from) in place.iter_mut().zip(bytes) {
-        *to = *from;
-    }
-}
-
-/// The head of an entry (POSIX ustar). Files are for their owner only: payloads are in them.
-fn head(name: &str, len: u64, kind: u8, time: u64) -> Vec<u8> {
-    let mut head = vec![0; BLOCK];
-    put(&mut head, 0, name.as_bytes());
-    let mode: &[u8] = match kind {
-        DIRECTORY => b"0000700",
-        _ => b"0000600",
-    };
-    put(&mut head, 100, mode);
-    put(&mut head, 108, b"0000000");
-    put(&mut head, 116, b"0000000");
-    match len < OCTAL_END {
-        true => put(&mut head, 124, format!("{len:011o}").as_bytes()),
-        false => {
-            put(&mut head, 124, &[0x80]);
-            put(&mut head, 128, &len.to_be_bytes());
-        }
-    }
-    put(&mut head, 136, format!("{time:011o}").as_bytes());
-    put(&mut head, 156, &[kind]);
-    put(&mut head, 257, b"ustar\x0000");
-    let sum = sum_of(&head);
-    put(&mut head, 148, format!("{sum:06o}\0 ").as_bytes());
-    head
-}
-
-/// The sum that a head carries: of its bytes, its own field read as blanks.
-fn sum_of(head: &[u8]) -> u32 {
-    let of = |(place, byte): (usize, &u8)| match (148..156).contains(&place) {
-        true => u32::from(b' '),
-        false => u32::from(*byte),
-    };
-    head.iter().enumerate().map(of).sum()
+/// The header of an entry. Only the owner may read the files, because they hold payloads.
+fn head(name: &str, len: u64, kind: EntryType, time: u64) -> Result<Vec<u8>, Fault> {
+    let mut header = Header::new_ustar();
+    header
+        .set_path(name)
+        .map_err(|why| Fault::invariant(format!("cannot put {name} into the backup: {why}")))?;
+    header.set_mode(if kind.is_dir() { 0o700 } else { 0o600 });
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(len);
+    header.set_mtime(time);
+    header.set_entry_type(kind);
+    header.set_cksum();
+    Ok(header.as_bytes().to_vec())
 }
 
 /// Takes an archive apart while it arrives.
@@ -244,7 +213,7 @@ impl Unpacking {
             }
             let damaged = || Fault::corrupt("the archive is damaged, or no backup");
             let (name, len, kind) = read_head(&head).ok_or_else(damaged)?;
-            if kind == FILE {
+            if kind.is_file() {
                 self.left = len;
                 self.filling = filling(len);
                 return Ok(Some(Part::Begins { name, len }));
@@ -260,20 +229,16 @@ fn taken<'a>(bytes: &mut &'a [u8], at_most: usize) -> &'a [u8] {
     taken
 }
 
-fn read_head(head: &[u8]) -> Option<(String, u64, u8)> {
-    let text = |from: usize, to: usize| {
-        let field = head.get(from..to)?.split(|byte| *byte == 0).next()?;
-        str::from_utf8(field).ok()
-    };
-    let octal = |from, to| u64::from_str_radix(text(from, to)?.trim(), 8).ok();
-    if octal(148, 156)? != u64::from(sum_of(head)) {
+/// The path, length and type in a header of [`BLOCK`] bytes; `None` if it is damaged.
+fn read_head(head: &[u8]) -> Option<(String, u64, EntryType)> {
+    let header = Header::from_byte_slice(head);
+    let mut recounted = header.clone();
+    recounted.set_cksum();
+    if header.cksum().ok()? != recounted.cksum().ok()? {
         return None;
     }
-    let len = match head.get(124)? {
-        0x80 => u64::from_be_bytes(head.get(128..136)?.try_into().ok()?),
-        _ => octal(124, 136)?,
-    };
-    Some((text(0, 100)?.to_owned(), len, *head.get(156)?))
+    let name = String::from_utf8(header.path_bytes().into_owned()).ok()?;
+    Some((name, header.entry_size().ok()?, header.entry_type()))
 }
 
 #[cfg(test)]
@@ -282,10 +247,10 @@ mod tests {
 
     #[test]
     fn lengths_beyond_eight_gibibytes_are_written_and_read() {
-        for len in [0, 1, OCTAL_END - 1, OCTAL_END, u64::MAX / 2] {
-            let head = head("state/x", len, FILE, 1_800_000_000);
+        for len in [0, 1, (1 << 33) - 1, 1 << 33, u64::MAX / 2] {
+            let head = head("state/x", len, EntryType::Regular, 1_800_000_000).expect("a header");
             let read = read_head(&head).expect("a head");
-            assert_eq!(read, ("state/x".to_owned(), len, FILE));
+            assert_eq!(read, ("state/x".to_owned(), len, EntryType::Regular));
         }
     }
 }
