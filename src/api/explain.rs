@@ -82,7 +82,7 @@ impl<'a> Sight<'a> {
             }
             Hold::Closed => {
                 let tenant = tenant_name(&self.reader, subject.tenant);
-                let detail = format!("{what} is not open to tenant {tenant} (allowed_tenants)");
+                let detail = format!("tenant {tenant} is not in the allowed_tenants of {what}");
                 shut(gate.as_str(), detail)
             }
             Hold::Full { limit, used, until } => {

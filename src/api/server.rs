@@ -259,7 +259,7 @@ async fn secured(
             let _its_head = stream.read(&mut vec![0; 16_384]).await?;
             stream.write_all(&reading::not_secured()).await?;
             stream.shutdown().await?;
-            return Err(std::io::Error::other("it does not speak TLS"));
+            return Err(std::io::Error::other("the client does not use TLS"));
         }
         tls.accept(stream).await
     };
@@ -413,7 +413,7 @@ fn to_response(reply: Reply, body: Body) -> Response {
         Ok(response)
     };
     made().unwrap_or_else(|error| {
-        tracing::error!(%error, "an answer has an invalid header");
+        tracing::error!(%error, "a response has an invalid header");
         let mut plain = Response::new(Body::empty());
         *plain.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
         plain

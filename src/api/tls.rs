@@ -213,7 +213,7 @@ impl Tls {
             Ok(loaded) => {
                 *self.loaded.write() = loaded;
                 let file = self.files.certificate.display();
-                tracing::info!(%file, "new connections see the new certificate");
+                tracing::info!(%file, "new connections use the new certificate");
             }
             Err(why) => tracing::warn!("keeping the previous certificate: {why}"),
         }

@@ -31,7 +31,7 @@ pub fn manifest(path: &Path) -> Result<Manifest, Fault> {
     let bytes = match std::fs::read(&file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let what = format!(
-                "{} has no manifest, so it is no whole backup",
+                "{} has no manifest, so it is not a complete backup",
                 path.display()
             );
             return Err(Fault::corrupt(what));
@@ -87,7 +87,10 @@ pub(super) fn read_file(
     }
     match (len == listed.len, sum.digest() == listed.sum) {
         (true, true) => Ok(()),
-        (true, false) => Err(damaged("is not as it was written")),
-        (false, _) => Err(damaged(&format!("has {len} bytes and had {}", listed.len))),
+        (true, false) => Err(damaged("has changed since the backup was made")),
+        (false, _) => Err(damaged(&format!(
+            "has {len} bytes, but the manifest lists {}",
+            listed.len
+        ))),
     }
 }

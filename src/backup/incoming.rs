@@ -113,7 +113,11 @@ impl Incoming {
                 Some(file.map_err(|e| fault("create", &path, e))?)
             }
             None if name == NAME => None,
-            None => return Err(Fault::corrupt(format!("{name:?} belongs to no backup"))),
+            None => {
+                return Err(Fault::corrupt(format!(
+                    "{name:?} is not a file that belongs in a backup"
+                )));
+            }
         };
         self.open = Some(Open {
             name: plain.unwrap_or(NAME).to_owned(),
@@ -133,7 +137,7 @@ impl Incoming {
         let Some(file) = &mut open.file else {
             self.manifest.extend_from_slice(content);
             return match self.manifest.len() > MANIFEST_MAX {
-                true => Err(Fault::corrupt("the manifest has no end")),
+                true => Err(Fault::corrupt("the backup's manifest is too long")),
                 false => Ok(()),
             };
         };
@@ -161,14 +165,16 @@ impl Incoming {
     pub fn finish(mut self) -> Result<(PathBuf, Manifest), Fault> {
         self.close()?;
         if self.manifest.is_empty() {
-            return Err(Fault::corrupt("the backup broke off before its manifest"));
+            return Err(Fault::corrupt(
+                "the backup is incomplete: it ends before its manifest",
+            ));
         }
         let manifest = Manifest::parse(&self.manifest)?;
         let listed = manifest.files.iter();
         let listed = listed.map(|Listed { name, len, sum }| (name.clone(), (*len, *sum)));
         if listed.collect::<BTreeMap<_, _>>() != self.came {
             return Err(Fault::corrupt(
-                "the files differ from the manifest: they were changed on the way",
+                "the received files do not match the backup's manifest; they were damaged in transit",
             ));
         }
         let folder = self.folder.clone().unwrap_or_default();

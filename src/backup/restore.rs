@@ -35,8 +35,8 @@ pub enum RestoreError {
     Fault(#[from] Fault),
     /// The clock contradicts the backup.
     #[error(
-        "this machine's clock says {wall}, and the backup is of {log_time}, so nobody can tell which fencing tokens were given \
-         since: set the clock"
+        "this machine's clock says {wall}, which does not fit the backup's time, {log_time}. A restore needs the right time \
+         to keep fencing tokens increasing: set the clock"
     )]
     Clock {
         /// What time it is here.
@@ -46,7 +46,7 @@ pub enum RestoreError {
     },
     /// The state is readable, and wrong.
     #[error(
-        "the state in the backup is not sound ({0} problems): `punctual backup verify` lists them; use another backup"
+        "the backup failed its consistency check ({0} problems): `punctual backup verify` lists them; use another backup"
     )]
     Unsound(u64),
 }

@@ -31,7 +31,7 @@ pub fn list(shelf: &Path) -> Result<Vec<Found>, Fault> {
         let path = entry.path();
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with(UNFINISHED) {
-            let why = "unfinished: it is being made, or its process was killed; then remove it"
+            let why = "unfinished: it is still being made, or its process was killed and you can remove it"
                 .to_owned();
             let manifest = Err(why);
             found.push(Found { path, manifest });

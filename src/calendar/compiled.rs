@@ -184,7 +184,7 @@ impl Compiled {
         }
         let (a, b) = (prefixed.name(), self.zone.name());
         let detail = format!(
-            "the prefix names {a} but time_zone is {b}: keep one of them, or make them agree"
+            "the expression's prefix names the time zone {a} but time_zone is {b}: keep one of them, or make them agree"
         );
         Err(RuleError::new(parse::POINTER, Code::ZoneConflict, detail))
     }
@@ -206,7 +206,7 @@ impl Compiled {
         if let Kind::Rrule(rule) = &self.kind
             && rule.next(0, &NONE).is_none()
         {
-            let why = "the recurrence names no date between DTSTART and 2199";
+            let why = "the recurrence has no date between DTSTART and 2199";
             return refuse("/rrule", why);
         }
         if self.from != i64::MIN || self.until != i64::MAX {
@@ -303,20 +303,20 @@ fn check_bounds(spec: &RuleSpec) -> Vec<RuleError> {
     };
     let jitter_max = Millis(limits::JITTER_MS.max);
     if spec.jitter > jitter_max {
-        let detail = format!("jitter is at most {}", duration::format(jitter_max));
+        let detail = format!("jitter must be at most {}", duration::format(jitter_max));
         refuse("/jitter", Code::Length, &detail);
     }
     if spec.max_occurrences == Some(0) {
         refuse(
             "/max_occurrences",
             Code::OutOfRange,
-            "max_occurrences is at least 1, or null",
+            "max_occurrences must be at least 1, or null",
         );
     }
     if let (Some(start), Some(end)) = (spec.start_at, spec.end_at)
         && end < start
     {
-        let why = "end_at lies before start_at: swap them, or remove one";
+        let why = "end_at is before start_at: swap them, or remove one";
         refuse("/end_at", Code::NoFutureOccurrence, why);
     }
     errors

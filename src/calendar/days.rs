@@ -77,8 +77,8 @@ impl YearlyRule {
     fn all(texts: &[String], field: &str) -> Result<Vec<Self>, RuleError> {
         let one = |(i, text): (usize, &String)| {
             Self::read(text).ok_or_else(|| {
-                let why = "names no day: write day, month and weekday as in cron (25 DEC *, * * SAT,SUN, * NOV THU#4), \
-                           or easter-80 to easter+250";
+                let why = "is not a valid day rule: write day, month and weekday as in cron (25 DEC *, * * SAT,SUN, * NOV THU#4), or \
+                    easter-80 to easter+250";
                 RuleError::new(format!("/{field}/{i}"), Code::CalendarSyntax, why)
             })
         };

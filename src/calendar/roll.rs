@@ -40,7 +40,7 @@ impl Compiled {
             return Ok(());
         }
         let why = format!(
-            "needs a rule with times of its own, at most {} a day: remove roll",
+            "works only with a rule that has fixed times, at most {} a day: remove roll",
             ROLL_TIMES.max
         );
         Err(RuleError::new("/roll", Code::CannotRoll, why))

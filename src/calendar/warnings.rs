@@ -63,7 +63,7 @@ impl Compiled {
             }
             Kind::AfterEnd(_) => out.push(warning(
                 "depends_on_executions",
-                "times follow the end of each execution and cannot be listed ahead",
+                "each time depends on when the previous execution ends, so future times cannot be listed",
             )),
             Kind::Every(grid) => out.extend(self.phase(grid)),
             Kind::At(_) | Kind::Repeat(_) | Kind::Rrule(_) => {}
@@ -79,8 +79,8 @@ impl Compiled {
         let is_bound = self.from != i64::MIN && self.from > grid.anchor && first != start;
         let anchor = Timestamp::from_millis(grid.anchor);
         let detail = format!(
-            "times are counted from {anchor}, and start_at is only a bound: the first is {first}; to begin at start_at, give \
-             it as the anchor too"
+            "times are counted from {anchor}, and start_at only cuts off earlier ones, so the first is {first}; to begin at \
+             start_at, give it as the anchor too"
         );
         is_bound.then(|| warning("interval_phase", detail))
     }
@@ -186,8 +186,7 @@ fn numbers(e: &Expr, out: &mut Vec<Warning>) {
     if every_second && !e.minute.is_bare {
         out.push(warning(
             "every_second",
-            "the first field is the second: * there fires sixty times in each matching minute; \
-             write 0 for once",
+            "the first field is the second, so * there fires sixty times in each matching minute; write 0 to fire once",
         ));
     }
 }
@@ -199,8 +198,7 @@ fn every_minute(e: &Expr, out: &mut Vec<Warning>) {
     // A bare second says more, and has its own warning.
     let at_second = e.second.as_ref().is_none_or(|s| !s.is_bare);
     if at_second && e.minute.is_bare && (one_hour || stepped) {
-        let detail =
-            "the minute is *, so it fires sixty times in each matching hour; write 0 for once";
+        let detail = "the minute is *, so the rule fires sixty times in each matching hour; write 0 to fire once";
         out.push(warning("every_minute", detail));
     }
 }

@@ -26,8 +26,8 @@ const CACHE_BYTES: usize = 64 << 20;
 const MEMTABLE_BYTES: usize = 8 << 20;
 /// Rows that are listed; more are counted.
 const DIFFERENCES_MAX: usize = 100;
-const TOO_FAR_APART: &str = "the two cannot be compared: the log between their states is purged, or longer than 256 MiB; \
-                             compare sooner after the first one has stopped";
+const TOO_FAR_APART: &str = "cannot compare the two data directories: the log entries between their states were purged, or exceed 256 MiB. Compare them \
+    sooner after the first node has stopped";
 
 /// Verbs of `store`.
 #[derive(Debug, Subcommand)]

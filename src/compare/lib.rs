@@ -131,17 +131,18 @@ macro_rules! reasons {
 }
 
 reasons! {
-    DayNumbers = "day_numbers", "as day of week 1 is Monday here and Sunday there; write names, such as MON";
+    DayNumbers = "day_numbers", "day of week 1 is Monday in Punctual and Sunday in the cron crate; write names, such as MON";
     DayFields = "day_fields",
-        "day of month and day of week are both restricted: here either may match, there both must";
+        "day of month and day of week are both restricted: Punctual fires when either matches, the cron crate only when both do";
     LostTime = "lost_time",
-        "the clocks skip this time of day: here the job runs once, at the end of the gap; there it is lost";
+        "a clock change skips this time of day: Punctual runs the job once, right after the change; the cron crate does not run it";
     RepeatedTime = "repeated_time",
-        "the clocks go back and repeat this time of day: here the job keeps its rhythm, there it pauses until they are past it";
+        "a clock change repeats this time of day: Punctual keeps firing at the usual interval; the cron crate pauses during \
+         the repeated hour";
     StartsAtOnce = "starts_at_once",
-        "while the clocks repeat an hour, the next time there is one that has passed: the job starts again and again";
-    YearsEnd = "years_end", "there nothing fires after the year 2100";
-    ZoneData = "zone_data", "the zone data inside chrono-tz is older and has another offset for this time";
+        "while a clock change repeats an hour, the cron crate returns a time in the past, so the job starts again and again";
+    YearsEnd = "years_end", "the cron crate does not fire after the year 2100";
+    ZoneData = "zone_data", "the time zone data in chrono-tz is older than Punctual's, and has a different offset for this time";
 }
 
 /// Compares the next year.
@@ -178,7 +179,7 @@ fn within(steps_max: u64, question: Question<'_>, zones: &ZoneData) -> Result<Co
     };
     let zone = here.time_zone().to_owned();
     let Some(process) = Process::new(schedule, &zone, question.after) else {
-        let refused = format!("chrono-tz knows no zone {zone}");
+        let refused = format!("chrono-tz does not know the time zone {zone}");
         return Ok(Comparison::refused_there(question.after, refused));
     };
     let sides = Sides {

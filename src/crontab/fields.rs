@@ -147,9 +147,9 @@ fn count(text: &str, dialect: Dialect) -> Result<usize, String> {
     let (sixth, _) = split_word(command);
     let n = if seen == 6 { "six" } else { "seven" };
     Err(format!(
-        "has {n} time fields; cron reads five, and {sixth:?} would be the command. Write five, or say what the file was \
-         written for: --dialect seconds when the second comes first (ofelia, go-crond, node-cron), --dialect years when the \
-         year comes last (supercronic)"
+        "has {n} time fields, but cron reads five and would run {sixth:?} as the command. Write five fields, or pass \
+         --dialect seconds if the first field is the second (ofelia, go-crond, node-cron), or --dialect years if the last \
+         field is the year (supercronic)"
     ))
 }
 
@@ -160,22 +160,21 @@ fn alias(word: &str, rest: &str) -> Result<String, String> {
     let lower = word.to_ascii_lowercase();
     let (value, _) = split_word(rest);
     Err(match lower.as_str() {
-        "reboot" => "@reboot names no time: it runs when a machine starts, and a scheduler has no such moment; \
-                     leave it to the machine's init system"
+        "reboot" => "@reboot runs when a machine starts, which is not a time that can be scheduled; leave it to the machine's init system"
             .into(),
         known if ALIASES.contains(&known) => {
             format!("cron knows @{known} in lower case only and refuses @{word}; write @{known}")
         }
-        "every_minute" => "@every_minute is FreeBSD's; write * * * * *".into(),
+        "every_minute" => "@every_minute works only in FreeBSD's cron; write * * * * *".into(),
         "every_second" => {
-            "@every_second is FreeBSD's; put a schedule with \"every\": \"1s\"".into()
+            "@every_second works only in FreeBSD's cron; create a schedule with \"every\": \"1s\"".into()
         }
         "every" => format!(
             "@every is an interval used by Go schedulers, not a time of day; create a schedule with \"every\": {value:?}"
         ),
         other if !other.is_empty() && other.bytes().all(|b| b.is_ascii_digit()) => format!(
-            "@{other} is FreeBSD's: so many seconds after the last run ended; put a schedule with \"after_end\": \
-             \"{other}s\""
+            "@{other} works only in FreeBSD's cron, where it means that many seconds after the last run ended; create a \
+             schedule with \"after_end\": \"{other}s\""
         ),
         _ => format!(
             "@{word} is not known; use @yearly, @monthly, @weekly, @daily, @hourly or five fields"
@@ -203,8 +202,8 @@ fn longer(fields: &[&str], dialect: Dialect) -> Result<Time, String> {
         && (month_day.starts_with('*') || weekday.starts_with('*'))
     {
         return Err(format!(
-            "restricts both days, with a step of *, which these programs and cron read differently; write out the days \
-             instead of {}",
+            "restricts both days (of the month and of the week) and uses a step of *, which schedulers interpret in different \
+             ways; list the days instead of {}",
             if month_day.starts_with('*') {
                 month_day
             } else {
@@ -239,8 +238,8 @@ impl Field {
         let name = self.name;
         if item.contains('~') {
             return Err(format!(
-                "{name}: {item:?} draws a random value, another one at every start of cron, and Debian's cron reads only \
-                 the part before ~; write one value, such as the first of the range"
+                "{name}: {item:?} picks a new random value each time cron starts, and Debian's cron reads only the part \
+                 before ~; write one value, such as the first of the range"
             ));
         }
         let (body, step) = match item.split_once('/') {
@@ -313,7 +312,8 @@ impl Field {
             return step.to_owned();
         }
         time.notes.push(format!(
-            "{}: {item:?} is not every {step}: the step restarts at the beginning of the field, so only the first value matches",
+            "{}: {item:?} does not mean every {step}: the step restarts at the beginning of the field, so only the first \
+             value matches",
             self.name
         ));
         self.size.to_string()

@@ -33,7 +33,10 @@ pub(super) fn flavour<'a>(
             _ => {}
         }
     }
-    (Flavour::Debian, "nothing in the file is cronie's alone")
+    (
+        Flavour::Debian,
+        "the file uses no syntax that only cronie has",
+    )
 }
 
 /// A line of an anacrontab: `1 5 cron.daily nice run-parts /etc/cron.daily`.

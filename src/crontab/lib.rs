@@ -183,8 +183,8 @@ impl Plan {
             job.user = owner.map(str::to_owned);
         }
         if self.jobs.iter().any(|job| job.user.is_none()) {
-            let note = "names no user, so a worker runs the commands as itself, and the packaged one refuses them; --user says whose \
-                        they are";
+            let note = "has no user column, so a worker runs the commands as its own user, and the packaged worker service rejects them; \
+                name the user with --user";
             self.notes.push(note.into());
         }
     }

@@ -50,8 +50,8 @@ pub fn read(text: &str) -> Line<'_> {
     }
     if begins_like_setting(text) {
         return Line::Bad(
-            "begins like a setting, but something follows the closing quote, or there is none: cron refuses it; \
-             put quotes around the whole value, and a comment on a line of its own"
+            "looks like a setting, but its closing quote is missing or followed by more text, so cron rejects it; put quotes \
+             around the whole value, and a comment on a line of its own"
                 .into(),
         );
     }
@@ -114,8 +114,8 @@ fn why_refused(setting: Setting<'_>) -> Option<String> {
     let (_, rest) = split_word(value);
     (holds_job(value) || holds_job(rest)).then(|| {
         format!(
-            "sets {name} to all that follows, so the job behind it never runs under cron; put {name}= on a line of its \
-             own above the job, or quotes around the value if it is one"
+            "sets {name} to the whole rest of the line, so cron never runs the job in it; put {name}= on a line of its own \
+             above the job, or quote the value if it really is one"
         )
     })
 }

@@ -199,10 +199,10 @@ impl<'a> Reader<'a> {
                 "TZ= only sets the environment of the commands, as under cron; to change when they run, use --time-zone, or CRON_TZ= under cronie",
             ),
             "CRON_TZ" if is_debian => {
-                self.note("Debian's cron hands CRON_TZ= to the commands; it moves no times");
+                self.note("Debian's cron passes CRON_TZ= to the commands, and does not use it for the schedule's times");
             }
             "CRON_TZ" => {
-                self.note("CRON_TZ= moves the times below it, as under cronie; Debian's cron would ignore it");
+                self.note("CRON_TZ= sets the time zone of the lines below it, as under cronie; Debian's cron would ignore it");
                 return (self.check)("0 0 * * *", &self.zone());
             }
             "RANDOM_DELAY" if !is_debian => {
@@ -251,8 +251,8 @@ impl<'a> Reader<'a> {
         (self.check)(&time.cron, &time_zone)?;
         if let Some(item) = time.strange {
             return Err(format!(
-                "{item:?} is the notation of other schedulers, which cron rejects or misreads; `punctual schedule put` \
-                 takes it, if that is what is meant"
+                "{item:?} is syntax from other schedulers, which cron rejects or misreads; to use it anyway, create the \
+                 schedule with `punctual schedule put`"
             ));
         }
         let mut notes = time.notes;
@@ -307,17 +307,17 @@ impl<'a> Reader<'a> {
         match self.plan.user_column {
             Some(true) if is_user(word) => Ok((Some(word.to_owned()), command)),
             Some(true) => Err(format!(
-                "{word:?} stands where the user should; if the file has no user column, say --user-column no"
+                "{word:?} is where the user name should be; if the file has no user column, pass --user-column no"
             )),
             None if !rest.is_empty() => Err(format!(
-                "{word:?} may be the user or the program; say --user-column yes if the file is a system crontab \
-                 (/etc/crontab, /etc/cron.d), --user-column no if it is a user's (crontab -l)"
+                "{word:?} may be the user or the program; pass --user-column yes if the file is a system crontab \
+                 (/etc/crontab, /etc/cron.d), or --user-column no if it is a user's (crontab -l)"
             )),
             _ => {
                 if begins_with_user(rest) {
                     let text = format!(
-                        "the command begins with the user name {word:?}, and cron would look for a program of that name; \
-                         for a system crontab say --user-column yes"
+                        "the command begins with the user name {word:?}, and cron would look for a program of that name; for \
+                         a system crontab, pass --user-column yes"
                     );
                     if self.options.user_column == UserColumn::Auto {
                         return Err(text);

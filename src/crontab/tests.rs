@@ -114,7 +114,7 @@ fn aliases_are_kept_and_reboot_is_refused_with_the_reason() {
         let plan = read(&format!("@{alias} x\n"));
         assert_eq!(only(&plan).cron, format!("@{alias}"));
     }
-    assert!(refusal("@reboot /usr/bin/start").contains("names no time"));
+    assert!(refusal("@reboot /usr/bin/start").contains("is not a time that can be scheduled"));
     assert!(refusal("0~59 1 * * * x").contains("random"));
 }
 

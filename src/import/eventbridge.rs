@@ -220,7 +220,7 @@ fn setting(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Ob
         "ActionAfterCompletion" => {
             draft.leave_out(
                 member.lines(),
-                "ActionAfterCompletion: a completed schedule stays for on_completed.keep_for",
+                "ActionAfterCompletion is not imported: Punctual keeps a completed schedule for the time in on_completed.keep_for",
             );
         }
         "KmsKeyArn" => draft.leave_out(
@@ -252,7 +252,8 @@ fn target(node: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objec
             }
             "DeadLetterConfig" => draft.leave_out(
                 member.lines(),
-                "DeadLetterConfig: nothing goes to this queue; dead letters stay here (punctual execution dead-letters)",
+                "DeadLetterConfig is not imported: Punctual keeps failed jobs as its own dead letters (punctual execution \
+                 dead-letters)",
             ),
             name if ["Arn", "RoleArn", "Input"].contains(&name) || name.ends_with("Parameters") => {
                 entry.schedule["payload"][name] = member.json();

@@ -216,7 +216,7 @@ fn rule(text: &str, zone: &str) -> Result<Value, String> {
     }
     if text.starts_with("@every") {
         return Err(
-            "counts from the last run; write five fields, or create a schedule with \"every\""
+            "is an interval counted from the last run; write five fields, or create a schedule with \"every\""
                 .into(),
         );
     }

@@ -120,7 +120,7 @@ impl<'a> Toml<'a> {
             Some(number) => Ok(Shape::Scalar(number.into())),
             None => Err((
                 (line, column),
-                "is a number that JSON does not have".to_owned(),
+                "is a number that JSON cannot represent".to_owned(),
             )),
         };
         let mut children = Ok(Vec::new());

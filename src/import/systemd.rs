@@ -204,18 +204,18 @@ impl Timer<'_> {
             "RandomizedDelaySec" => self.jitter = span(value)?,
             "Unit" if self.unit.is_some() => instead("systemd uses only the first one"),
             "Unit" => self.unit = Some(value.to_owned()),
-            "AccuracySec" => instead("runs start at the beginning of this window"),
+            "AccuracySec" => instead("each run starts at the beginning of this window"),
             "RemainAfterElapse" => instead("a completed schedule stays for on_completed.keep_for"),
-            "FixedRandomDelay" if boolean(value)? => {
-                instead("the delay is within the same window, but differs from run to run")
-            }
+            "FixedRandomDelay" if boolean(value)? => instead(
+                "Punctual delays within the same window, but picks a new delay for each run",
+            ),
             "WakeSystem" | "OnClockChange" | "OnTimezoneChange" if boolean(value)? => {
-                return Err("only the machine itself can do that; leave this timer with systemd, or remove the line".into());
+                return Err("only the local machine can do this; leave this timer with systemd, or remove the line".into());
             }
             "FixedRandomDelay" | "WakeSystem" | "OnClockChange" | "OnTimezoneChange"
             | "DeferReactivation" => drop(boolean(value)?),
             _ if !TRIGGERS.contains(&key) => {
-                return Err("is not known here; correct or remove it".into());
+                return Err("is not known to the importer; correct or remove it".into());
             }
             _ if value.is_empty() => {
                 for (earlier, name, _) in self.triggers.drain(..) {
@@ -266,8 +266,8 @@ impl Timer<'_> {
             }
         }
         if self.draft.objections.is_empty() {
-            account.note("a file does not say whether its timer is enabled: compare with `systemctl list-timers`");
-            account.note("a time that comes while the service runs is skipped; systemd may make up for it when the service ends");
+            account.note("a timer file does not say whether the timer is enabled; check with `systemctl list-timers`");
+            account.note("Punctual skips a run that is due while the service is still running; systemd may run it when the service ends");
         }
         account.settle(lines, self.draft);
     }

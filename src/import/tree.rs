@@ -52,7 +52,7 @@ impl Node {
 
     pub(super) fn unknown(&self) -> Objection {
         self.objection(
-            "is not known at this place; correct its name or its indentation, or remove it",
+            "is not known as a field at this position; correct its name or its indentation, or remove it",
         )
     }
 

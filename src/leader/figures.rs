@@ -31,10 +31,11 @@ crate::metrics! {
     LeaderMetric {
         OldestDue: Gauge "oldest_due_age_seconds" Seconds []
             "How long the oldest due occurrence has been waiting to be fired or skipped."
-            => "Page if above 10 s for a minute: schedules are firing late. The usual cause is a full or slow disk. `punctual_leader_due_backlog` shows how much is waiting.";
+            => "Alert if it is above 10 s for a minute: schedules are firing late. The usual cause is a full or slow disk. \
+                `punctual_leader_due_backlog` shows how much is waiting.";
         Finished: Counter "executions_finished_total" Count ["queue" "state" "reason"]
             "Finished executions, by final state and reason."
-            => "Page on the state `dead_lettered`: a job failed permanently. `punctual execution dead-letters` shows the errors.";
+            => "Alert on the state `dead_lettered`: a job failed permanently. `punctual execution dead-letters` shows the errors.";
         TenantFinished: Counter "tenant_executions_finished_total" Count ["queue" "tenant" "state"]
             "Finished executions, by tenant. Beyond 200 pairs of queue and tenant, the rest are counted together.";
         AttemptsEnded: Counter "attempts_ended_total" Count ["queue" "outcome"]
@@ -56,7 +57,7 @@ crate::metrics! {
             => "If it is high while `punctual_leader_claims_waiting` is 0, add workers.";
         ClaimsWaiting: Gauge "leader_claims_waiting" Count []
             "Claims that are waiting for work."
-            => "Page if it is 0 for minutes while `punctual_oldest_ready_age_seconds` grows: no worker is asking for work.";
+            => "Alert if it is 0 for minutes while `punctual_oldest_ready_age_seconds` grows: no worker is asking for work.";
         Fired: Counter "occurrences_fired_total" Count []
             "Occurrences of schedules that became executions when they were due.";
         Granted: Counter "leases_granted_total" Count []
@@ -110,7 +111,8 @@ crate::metrics! {
             "1 while schedules are being recomputed after a clock correction, else 0.";
         ClockUnconfirmed: Gauge "leader_clock_unconfirmed" Count []
             "1 while the leader does not trust its wall clock, else 0."
-            => "Page on 1: jobs may run at the wrong time of day. Correct the clock, or run `punctual cluster accept-clock` if it is right.";
+            => "Alert on 1: jobs may run at the wrong time of day. Correct the clock, or run `punctual cluster accept-clock` if \
+                it is right.";
     }
 }
 

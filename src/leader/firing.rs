@@ -298,7 +298,7 @@ impl PlotContext {
         let rule = rules.compiled(&self.almanac, tenant, schedule, status.basis);
         let rule = rule
             .inspect_err(|e| {
-                tracing::error!(%tenant, schedule = %schedule.id, "its rule cannot be planned: {e}");
+                tracing::error!(%tenant, schedule = %schedule.id, "cannot compute the schedule's next times: {e}");
             })
             .ok()?;
         if let Some(retime) = planner::plan_retime(schedule, status, &rule, &self.corrections) {

@@ -344,7 +344,7 @@ impl<'a> Making<'a> {
             .rules
             .compiled(&almanac, &self.tenant, schedule, status.basis);
         let id = &schedule.id;
-        rule.inspect_err(|why| tracing::error!(%id, "its rule cannot be planned: {why}"))
+        rule.inspect_err(|why| tracing::error!(%id, "cannot compute the schedule's times: {why}"))
             .ok()
     }
 

@@ -88,7 +88,7 @@ impl Pass {
                     Ok(Some(item)) => items.push(item),
                     Ok(None) => self.is_whole = false,
                     Err(why) => {
-                        tracing::error!(%tenant, schedule = %row.id, "its rule cannot be planned: {why}")
+                        tracing::error!(%tenant, schedule = %row.id, "cannot compute the schedule's next times: {why}")
                     }
                 }
             }

@@ -39,7 +39,7 @@ pub enum DataDirError {
     },
     /// A restore did not come to its end.
     #[error(
-        "data directory {0}: a restore was cut off, so the data is incomplete; empty the directory and restore again"
+        "data directory {0}: a restore was interrupted, so the data is incomplete; empty the directory and restore again"
     )]
     HalfRestored(PathBuf),
     /// A restore is for an empty directory.

@@ -111,10 +111,10 @@ fn way_back(config: &ServeConfig, by: u64, last_known: Option<u64>) -> String {
     let file = joining(config, new).replace('\n', "\n       ");
     let dir = config.data_dir.display();
     format!(
-        "Node {by} knows node {old} by another data directory than {dir}. A node whose disk was lost must not come back \
-         under its number: it has forgotten its votes and what it acknowledged. If the right directory still exists, \
-         start with that one. With a peer_secret and [[peers]], empty {dir} and start again while the other nodes run. \
-         Otherwise:\n  \
+        "Node {by} knows node {old} with a different data directory than {dir}. A node that lost its disk must not return \
+         under the same id, because it has forgotten its votes and the writes that it acknowledged. If the right directory \
+         still exists, start with that one. With a peer_secret and [[peers]], empty {dir} and start again while the other \
+         nodes run. Otherwise:\n  \
          1. punctual --server {server} cluster remove-member {old}\n  \
          2. empty {dir}, and start the node with this in its configuration, without [[peers]]:\n       \
          {file}\n  \

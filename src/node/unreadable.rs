@@ -50,8 +50,8 @@ pub(super) fn stop_if_damaged(replica: Arc<Replica>) -> impl Fn() {
     move || {
         if let Some(fault) = replica.store().damage() {
             end_process(&Fault::Lost(format!(
-                "it cannot be the leader because part of its state cannot be read ({fault}), and no other node has it. Check the \
-                 disk. If this repeats after a restart, run: punctual backup restore"
+                "this node cannot be the leader because part of its state cannot be read ({fault}), and no other node has it. \
+                 Check the disk. If this repeats after a restart, run: punctual backup restore"
             )));
         }
     }

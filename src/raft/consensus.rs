@@ -438,7 +438,7 @@ impl<R: NodeRuntime> Forward for RaftNode<R> {
             let answered = tokio::select! {
                 biased;
                 answered = call => answered,
-                () = shared.silence_of(to) => Err(PeerError::Lost("it leads no more".into())),
+                () = shared.silence_of(to) => Err(PeerError::Lost("this node is no longer the leader".into())),
             };
             match answered {
                 Ok(bytes) => match Reply::decode(&bytes) {

@@ -108,7 +108,11 @@ async fn succeed<R: NodeRuntime>(shared: &Shared<R>, status: &ConsensusStatus, s
     }
     match sign {
         Sign::Ended => tracing::info!(leader, term = status.term, "the leader's process has ended"),
-        Sign::Silent => tracing::info!(leader, term = status.term, "the leader is silent"),
+        Sign::Silent => tracing::info!(
+            leader,
+            term = status.term,
+            "the leader has stopped sending heartbeats"
+        ),
     }
     // By number, so that two do not stand at once. Who lacks an entry, or asks somebody who has not been told yet, is refused,
     // which changes nothing: the next one stands, and so on in rounds, until the ordinary time-out is near.

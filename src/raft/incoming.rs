@@ -236,7 +236,7 @@ fn accept(transfer: &mut Transfer, file: usize, offset: u64, bytes: &Bytes) -> R
     };
     if file != transfer.file || offset != transfer.received || end > *len || bytes.is_empty() {
         return Err(Fault::corrupt(format!(
-            "piece of file {file} at {offset} where file {} at {} was due",
+            "received a piece of snapshot file {file} at offset {offset}, but expected file {} at offset {}",
             transfer.file, transfer.received
         )));
     }

@@ -41,7 +41,7 @@ pub(super) fn compare(log: &dyn LogStore, machine: &dyn Machine) -> Result<(), F
     // A node votes, durably, before it takes the first entry of a term.
     if vote.map(|v| (v.term, v.leader)) < Some((applied.term, applied.leader)) {
         let what = format!(
-            "it knows no vote of term {}, and the state does",
+            "the Raft log has no vote for term {}, although the stored state is from that term",
             applied.term
         );
         return Err(Loss::of(what).into());
@@ -106,8 +106,8 @@ fn replaced(applied: &Position, by: Option<&Position>) -> Fault {
     } = applied;
     let what = match by {
         Some(other) => format!(
-            "the log holds entry {index} of term {} in the place of that of term {term} (leader {leader}), which this \
-             node has applied",
+            "the log's entry {index} is from term {}, but this node has already applied that entry from term {term} (leader \
+             {leader})",
             other.term
         ),
         None => format!(
@@ -116,8 +116,8 @@ fn replaced(applied: &Position, by: Option<&Position>) -> Fault {
         ),
     };
     Fault::Lost(format!(
-        "{what}. They were committed: the other nodes have lost them, most likely because one was started from an old copy \
-         of its data directory. Keep a copy of this node's data directory, it still holds what the others lost. To let the \
+        "{what}. Those entries were committed, so the other nodes have lost data, most likely because one was started from an \
+         old copy of its data directory. Keep a copy of this node's data directory, which still holds that data. To let the \
          node take part again: {WAY_BACK}"
     ))
 }

@@ -129,7 +129,7 @@ fn encode(message: &impl Serialize, capacity: usize) -> Bytes {
     let mut out = Vec::with_capacity(64 + capacity);
     if let Err(error) = record::encode(message, &mut out) {
         // Only for a type that breaks the rules of records, which the tests would show. Nobody takes an empty message.
-        tracing::error!(%error, "a message between nodes cannot be written");
+        tracing::error!(%error, "cannot encode a message to another node");
         out.clear();
     }
     Bytes::from(out)

@@ -95,8 +95,8 @@ pub(super) fn check<R: NodeRuntime>(shared: &Shared<R>, by: u64, remembered: Wit
         && !planted("old_copy_takes_part")
     {
         let fault = Fault::Lost(format!(
-            "node {by} remembers more of this node than its data directory holds, as if that were an old copy. If the \
-             right directory still exists, start with that one. Otherwise: {loss}"
+            "node {by} has seen newer data from this node than its data directory holds, so the directory may be an old copy. \
+             If the right directory still exists, start with that one. Otherwise: {loss}"
         ));
         shared.stop.because(&fault);
     }
@@ -137,8 +137,9 @@ async fn adopt_copy<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
     }
     if !other_voters(shared).is_empty() {
         tracing::warn!(
-            "this data directory is a copy: it takes no part until all other voters have answered. If it was made after this node \
-             last ran and a voter is gone for good, delete the file `remembered` in it and start again"
+            "this data directory is a copy, so the node waits until all other voters have confirmed that it is up to date. If \
+             the copy was made after this node last ran and a voter is permanently gone, delete the file `remembered` in it \
+             and start again"
         );
         ask_all(shared, other_voters).await;
         // A crash costs them up to a minute of what they remember. A leader that they elect without this node has every entry.

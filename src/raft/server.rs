@@ -63,12 +63,12 @@ impl<R: NodeRuntime> PeerHandler for Server<R> {
         Box::pin(async move {
             let reply = match Request::decode(&request) {
                 Ok(request) if recall::must_wait(&shared, &request) => {
-                    Reply::Failed("it has just started and asks what the others remember".into())
+                    Reply::Failed("this node has just started and is still checking its data with the other nodes".into())
                 }
                 Ok(request) => match refusal(&shared, from, &request) {
                     None => answer(&shared, &incoming, from, request).await,
                     Some(why) => {
-                        tracing::warn!(from, "refused a request of another node: {why}");
+                        tracing::warn!(from, "rejected a request from another node: {why}");
                         Reply::Failed(why.to_owned())
                     }
                 },
@@ -86,20 +86,23 @@ fn refusal<R: NodeRuntime>(
     request: &Request,
 ) -> Option<&'static str> {
     if !request.is_sound() && !planted("term_overflows") {
-        return Some("a term or an index in it is beyond all that a cluster can reach");
+        return Some("the request has an impossibly high term or log index");
     }
     let leap = request.term()?.saturating_sub(shared.vote().term);
     if leap <= LEAP_MAX {
         return None;
     }
     if leap > MEMBER_LEAP_MAX && !planted("term_overflows") {
-        return Some("its term is further above this node's than elections can have gone");
+        return Some(
+            "the request's term is further above this node's than elections could have raised it",
+        );
     }
     // Before its first members a node follows the cluster that adds it.
     let applied = shared.machine.applied().membership?;
     let is_member = stored_members(Some(&applied))
         .is_ok_and(|members| members.nodes().any(|(node, _)| *node == from));
-    (!is_member).then_some("its term is far above this node's, and its sender is not a member")
+    (!is_member)
+        .then_some("the request's term is far above this node's, and its sender is not a member")
 }
 
 async fn answer<R: NodeRuntime>(

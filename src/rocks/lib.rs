@@ -130,7 +130,9 @@ fn first_generation(layout: &Layout, memory: &RocksMemory) -> Result<u64, Fault>
             *only
         }
         several => {
-            let what = format!("no CURRENT, and generations {several:?} to choose from");
+            let what = format!(
+                "the state directory has no CURRENT file, so it is unclear which of the generations {several:?} to open"
+            );
             return Err(Fault::corrupt(what));
         }
     };

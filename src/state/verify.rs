@@ -210,19 +210,22 @@ impl Check<'_> {
         for (level, from) in Level::ALL.into_iter().zip(cluster.due_from) {
             if from > now {
                 let name = || format!("watermark of {level:?}");
-                self.problem(name, format!("{from} is above log time {now}"));
+                self.problem(name, format!("{from} is later than the log time, {now}"));
             }
         }
         for class in RetentionClass::all() {
             let from = cluster.history_from.get(usize::from(class.0)).copied();
             if from.is_some_and(|from| from > class.first_kept(now)) {
                 let name = || format!("watermark of retention class {}", class.0);
-                self.problem(name, "rows younger than the span are absent");
+                self.problem(
+                    name,
+                    "it hides rows that are still within their retention period",
+                );
             }
         }
         if cluster.idempotency_from > keys::idempotency_bucket(now) {
             let name = || "watermark of idempotency answers".to_owned();
-            self.problem(name, "it is above log time");
+            self.problem(name, "it is later than the log time");
         }
     }
 
@@ -230,7 +233,7 @@ impl Check<'_> {
     fn recount(&mut self) {
         for (key, more) in std::mem::take(&mut self.dead_groups) {
             if more != 0 {
-                let what = format!("{more} more dead letters than it counts");
+                let what = format!("the group has {more} more dead letters than its counter says");
                 self.problem(|| row_name(Family::History, &key), what);
             }
         }

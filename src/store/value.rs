@@ -49,7 +49,7 @@ pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Fault> {
     let format = Format::from_byte(format, "value")?;
     if kind != T::KIND {
         return Err(Fault::corrupt(format!(
-            "value kind {kind} where {} belongs",
+            "a stored row has type {kind} where type {} is expected",
             T::KIND
         )));
     }

@@ -141,7 +141,8 @@ fn when(
     .collect();
     let [only] = given.as_slice() else {
         let detail = match given.is_empty() {
-            true => "needs one of at, cron, every, after_end, rrule, iso8601".to_owned(),
+            true => "the rule needs one of the fields at, cron, every, after_end, rrule, iso8601"
+                .to_owned(),
             false => format!("has {}: give exactly one of them", given.join(" and ")),
         };
         issues.add(at, "one_rule", detail);

@@ -32,7 +32,8 @@ const GENERATIONS: &str = "/v1/tenants/{tenant}/calendars/{calendar}/generations
 pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("PUT", ITEM, "putCalendar", handler!(put))
-            .says("calendars", "Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move.")
+            .says("calendars", "Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the times \
+                that would change.")
             .writes().conditional().param("cursor", "string", moves::CURSOR)
             .takes::<wire::Calendar>()
             .gives::<wire::Calendar>(201, "Created.")

@@ -22,7 +22,7 @@ pub fn routes() -> Vec<Route> {
     )
     .says(
         "executions",
-        "Explains what an execution is waiting for: each gate, who closed it and when, and when it opens.",
+        "Explains what an execution is waiting for: each pause or limit that blocks it, who set it, and when it ends.",
     )
     .refuses(&[Code::TenantNotFound, Code::ExecutionNotFound]);
     let schedule = Route::new(

@@ -107,7 +107,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         Some(id) if is_left_out => {
             format!("node {id} is no longer reachable, or this node is not a member")
         }
-        Some(id) => format!("node {id} leads term {}", status.term),
+        Some(id) => format!("node {id} is the leader in term {}", status.term),
         None => format!("no leader is known in term {}", status.term),
     };
     let mut checks = vec![

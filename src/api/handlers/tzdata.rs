@@ -24,7 +24,8 @@ pub(super) fn routes() -> Vec<Route> {
             .says("calendars", "Shows which time zone data is active.").reads().narrows()
             .gives::<wire::Tzdata>(200, "The active release."),
         Route::new("PUT", "/v1/tzdata", "putTzdata", handler!(put))
-            .says("calendars", "Activates zone data on all nodes; schedules are replanned. A dry run lists what would move.")
+            .says("calendars", "Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that \
+                would change.")
             .writes().param("cursor", "string", moves::CURSOR)
             .takes::<wire::PutTzdata>()
             .gives::<wire::Tzdata>(200, "Updated or unchanged; `X-Outcome` says which.")

@@ -153,7 +153,7 @@ impl<S: AsyncRead + Unpin> Timed<S> {
                 // Its end could not be seen any more, and work would be granted to nobody.
                 return match waits {
                     true => Poll::Ready(Err(io::Error::other(
-                        "too much behind a request that waits",
+                        "the client sent too much data while its previous request was still waiting",
                     ))),
                     false => Poll::Pending,
                 };
@@ -201,7 +201,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Timed<S> {
         }
         match this.allowed() {
             Some(allowed) if this.silence.expired(allowed, context) => {
-                Poll::Ready(Err(timed_out("the peer was silent for too long")))
+                Poll::Ready(Err(timed_out("the client sent nothing for too long")))
             }
             _ => Poll::Pending,
         }
@@ -219,7 +219,7 @@ impl<S: AsyncWrite + Unpin> Timed<S> {
             return poll;
         }
         if self.unread.expired(self.config.write, context) {
-            return Poll::Ready(Err(timed_out("the peer does not read its answer")));
+            return Poll::Ready(Err(timed_out("the client is not reading its response")));
         }
         Poll::Pending
     }

@@ -233,7 +233,7 @@ pub(super) async fn body(
     loop {
         let Ok(frame) = tokio::time::timeout_at(until, body.frame()).await else {
             let detail = format!(
-                "the body arrived too slowly: neither a megabyte nor its end came within {} s",
+                "the body arrived too slowly: less than a megabyte came within {} s",
                 patience.as_secs()
             );
             return Err(Error::new(Code::RequestTimeout, detail));
@@ -302,9 +302,7 @@ pub(super) fn unread_head(answer: &[u8], has_bare_feed: bool) -> Bytes {
         Error::new(Code::HeadTooLarge, detail)
     } else {
         let detail = match has_bare_feed {
-            true => {
-                "a line of the head ends in a line feed alone; send a carriage return before it"
-            }
+            true => "a header line ends with LF alone; end it with CR LF",
             false => "the request line and the headers are not HTTP/1.1",
         };
         Error::new(Code::MalformedRequest, detail)

@@ -70,7 +70,7 @@ pub(super) async fn serve<S>(
     let serving = watcher.watch(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         biased;
-        () = silence(carrier, &config) => tracing::debug!("nothing moves on a connection"),
+        () = silence(carrier, &config) => tracing::debug!("the connection has stalled"),
         served = serving => {
             if let Err(error) = served {
                 tracing::debug!(%error, "a connection ended");

@@ -119,7 +119,7 @@ impl<'t> Context<'t> {
             None => (self.field.min(), self.field.max(), rest),
             Some(inner) => {
                 let Some((bounds, rest)) = inner.split_once(')') else {
-                    return Err(self.refuse("H( is not closed: write H(0-29)"));
+                    return Err(self.refuse("H( has no closing parenthesis: write H(0-29)"));
                 };
                 let Some((a, b)) = bounds.split_once('-') else {
                     return Err(self.refuse("H( ) takes a range: write H(0-29)"));
@@ -169,7 +169,7 @@ impl<'t> Context<'t> {
             let before = n.ok_or_else(|| {
                 self.refuse_as(
                     Code::OutOfRange,
-                    "after L- comes a number of days from 0 to 30",
+                    "L- must be followed by a number of days from 0 to 30",
                 )
             })?;
             return Ok(Some(Item::LastDay { before }));
@@ -180,7 +180,7 @@ impl<'t> Context<'t> {
         let day = digits(day).and_then(|d| u8::try_from(d).ok());
         match day.filter(|d| (1..=31).contains(d)) {
             Some(d) => Ok(Some(Item::NearestWorkday(d))),
-            None => Err(self.refuse("before W comes one day from 1 to 31, such as 15W")),
+            None => Err(self.refuse("W must follow a single day from 1 to 31, such as 15W")),
         }
     }
 
@@ -200,7 +200,7 @@ impl<'t> Context<'t> {
                 Some(n) => Ok(Some(Item::Nth { weekday, n })),
                 None => Err(self.refuse_as(
                     Code::OutOfRange,
-                    "after # comes a number from 1 to 5: no month has a sixth",
+                    "# must be followed by a number from 1 to 5, because a weekday occurs at most five times in a month",
                 )),
             };
         }
@@ -281,7 +281,7 @@ impl<'t> Context<'t> {
         };
         let size = self.field.size();
         if step == 0 {
-            return Err(self.refuse("a step of 0 never moves on: write 1 or more"));
+            return Err(self.refuse("a step cannot be 0: write 1 or more"));
         }
         if step > u32::from(size) {
             let detail = format!(

@@ -265,7 +265,7 @@ impl Rrule {
         if met {
             Ok(())
         } else {
-            let why = "the interval never meets BYHOUR, BYMINUTE, BYSECOND and BYSETPOS";
+            let why = "the rule never fires, because no step of INTERVAL matches BYHOUR, BYMINUTE, BYSECOND and BYSETPOS";
             Err(RuleError::new(POINTER, Code::NoFutureOccurrence, why))
         }
     }

@@ -59,20 +59,20 @@ enum Ask {
 
 #[rustfmt::skip]
 const CASES: &[(&str, Ask, &str)] = &[
-    ("absent", Ask::Observe, "a job that is not there is reported as absent"),
+    ("absent", Ask::Observe, "a job that does not exist is reported as absent"),
     ("create", Ask::Write(State::Disabled, 8), "a job can be created disabled"),
     ("scan", Ask::Scan, "a scan lists it"),
-    ("enable", Ask::Write(State::First, 9), "it is read back as it was written, with owner and fence"),
-    ("repeat", Ask::Write(State::First, 9), "the same call may come twice"),
-    ("edit", Ask::Write(State::Edited, 10), "a higher fence replaces it"),
-    ("old-put", Ask::Write(State::First, 9), "a lower fence is superseded"),
-    ("old-delete", Ask::Write(State::Absent, 7), "also that of a deletion"),
-    ("deadline", Ask::PermitLate(State::First, 11), "nothing is sent after deadline_ms"),
-    ("lost-answer", Ask::LoseAnswer(State::Disabled, 12), "a report without an answer is repeated"),
-    ("delete", Ask::Write(State::Absent, 1 << 40), "it is deleted; a fence has 64 bits"),
-    ("delete-again", Ask::Write(State::Absent, 1 << 40), "deleting what is absent succeeds"),
-    ("tombstone", Ask::Write(State::Edited, 10), "the fence outlives the job"),
-    ("scan-gone", Ask::Scan, "a scan no longer lists it"),
+    ("enable", Ask::Write(State::First, 9), "the job is read back as it was written, with its owner and fence"),
+    ("repeat", Ask::Write(State::First, 9), "a repeated write succeeds"),
+    ("edit", Ask::Write(State::Edited, 10), "a write with a higher fence replaces the job"),
+    ("old-put", Ask::Write(State::First, 9), "a write with a lower fence is reported as superseded"),
+    ("old-delete", Ask::Write(State::Absent, 7), "a deletion with a lower fence is reported as superseded"),
+    ("deadline", Ask::PermitLate(State::First, 11), "no request is sent after deadline_ms"),
+    ("lost-answer", Ask::LoseAnswer(State::Disabled, 12), "a report that gets no response is repeated"),
+    ("delete", Ask::Write(State::Absent, 1 << 40), "the job is deleted, with a fence that needs 64 bits"),
+    ("delete-again", Ask::Write(State::Absent, 1 << 40), "deleting a job that does not exist succeeds"),
+    ("tombstone", Ask::Write(State::Edited, 10), "the fence is remembered after the job is deleted"),
+    ("scan-gone", Ask::Scan, "a scan no longer lists the deleted job"),
 ];
 
 struct Play<'a> {
@@ -90,7 +90,7 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
     let (sender, requests) = mpsc::channel(64);
     let url = server::serve(0, sender, &mut tasks)
         .await
-        .map_err(|e| Failure::other(format!("no port on loopback: {e}")))?;
+        .map_err(|e| Failure::other(format!("cannot listen on a loopback port: {e}")))?;
     let mut worker =
         super::play::start(&args.command, &url, !output.is_json()).map_err(Failure::usage)?;
     let group = worker.id().and_then(|id| i32::try_from(id).ok());
@@ -113,7 +113,7 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
         super::tell(name, expected, &result, output);
         if result.is_err() {
             output.note(&format!(
-                "the other cases build on this one; the job {} may be left over",
+                "the remaining cases depend on this one and were not run; the job {} may be left over",
                 play.name()
             ));
             code = Code::Failed;
@@ -156,7 +156,7 @@ impl Play<'_> {
         while let Some(request) = self.requests.recv().await {
             if let Some((action, _)) = reports(&request).first() {
                 return Err(format!(
-                    "it sent {action:?} for the lease, which only the report may end"
+                    "the worker sent {action:?} for the lease, but only the provider report may end it"
                 ));
             }
             let answer = match request.path.rsplit(':').next() {
@@ -170,7 +170,10 @@ impl Play<'_> {
                     done(Duration::ZERO, json!({"results": results}))
                 }
                 Some("report") => {
-                    return Err(format!("it called {} instead of …{ending}", request.path));
+                    return Err(format!(
+                        "the worker requested {} instead of …{ending}",
+                        request.path
+                    ));
                 }
                 _ => problem(404, "not_found"),
             };
@@ -237,7 +240,7 @@ impl Play<'_> {
         };
         if !is_right || !body["error"].is_null() {
             return Err(format!(
-                "expected {wanted}; it reported {:.1000}",
+                "expected {wanted}; the worker reported {:.1000}",
                 listed.unwrap_or(body).to_string()
             ));
         }
@@ -282,7 +285,7 @@ impl Play<'_> {
             report = self.report::<StepReport>("steps").await?;
             if report.body["sent"]["outcome"] != outcome {
                 return Err(format!(
-                    "expected the outcome {outcome}; it reported {}",
+                    "expected the outcome {outcome}; the worker reported {}",
                     report.body["sent"]
                 ));
             }

@@ -257,8 +257,8 @@ fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(),
     let elsewhere = known.iter().find(|k| k.queue != args.queue);
     match elsewhere {
         Some(known) if args.origin.is_none() => Err(Failure::usage(format!(
-            "{origin} was imported into the queue {:?}, not {:?}; if this is the file of another machine or user, \
-             name it (--origin web2:/etc/crontab); to move its jobs, pass --origin {origin:?}",
+            "{origin} was imported into the queue {:?} before, and now into {:?}. If this file is from another machine or \
+             user, give it its own name (--origin web2:/etc/crontab). To move the existing jobs, pass --origin {origin:?}",
             known.queue, args.queue
         ))),
         _ => Ok(()),
@@ -272,7 +272,8 @@ fn means_to_remove_all(what: &What) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(
-        "it contains no jobs, which can mean that an export failed; to remove all schedules of an origin, import /dev/null with --origin and --prune",
+        "the file contains no jobs, which can mean that an export failed; to remove all schedules of an origin, import \
+         /dev/null with --origin and --prune",
     ))
 }
 

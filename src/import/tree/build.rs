@@ -207,7 +207,8 @@ impl<'a> Builder<'a> {
                     last_line = line.max(last_line - 1);
                 }
                 let value = self.scalar(&text, style, tag.as_deref());
-                let value = value.ok_or_else(|| (line, "does not fit its tag".to_owned()))?;
+                let value =
+                    value.ok_or_else(|| (line, "does not match its YAML tag".to_owned()))?;
                 (Shape::Scalar(value), anchor, tag)
             }
             Event::SequenceStart(anchor, tag) => (Shape::List, anchor, tag),
@@ -218,7 +219,8 @@ impl<'a> Builder<'a> {
         let is_unknown = |tag: &Tag| !tag.is_yaml_core_schema() && self.dialect != Dialect::Kubectl;
         if let Some(tag) = tag.filter(|tag| is_unknown(tag)) {
             let tag = &tag.suffix;
-            let reason = format!("has the tag !{tag}, as templates do; write the value out");
+            let reason =
+                format!("has the tag !{tag}, so this may be a template; write the actual value");
             return Err((line, reason));
         }
         if depth > DEPTH_MAX {

@@ -106,7 +106,7 @@ impl Office {
             }),
             Err(why) => {
                 // The bound on items keeps steps far below the limit.
-                tracing::error!(%operation, "a step cannot be encoded: {why}");
+                tracing::error!(%operation, "cannot encode a step of the bulk operation: {why}");
                 self.rest(operation, REST, Duration::ZERO);
             }
         }

@@ -121,7 +121,10 @@ async fn judge_clock(shared: &Shared, term: u64) -> Result<Option<i64>, Ended> {
             Standing::GivesWay => return Err(Ended::Unfit(CLOCK_DOUBTED.to_owned())),
             Standing::Leads => {
                 if let Some(by) = leap {
-                    tracing::warn!(by_ms = by, "clock_jump: accepted a leap of the wall clock");
+                    tracing::warn!(
+                        by_ms = by,
+                        "clock_jump: the wall clock jumped, and the cluster now follows it"
+                    );
                     shared.board.add(LeaderMetric::ClockJumps, 1);
                 }
                 if !state.accepted {

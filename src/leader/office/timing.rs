@@ -42,7 +42,10 @@ impl Office {
         self.raise_level();
         for entry in self.due.advance(self.now) {
             if let Err(entry) = self.firing.push(entry) {
-                tracing::error!(id = entry.id, "an entry of the due index names nothing");
+                tracing::error!(
+                    id = entry.id,
+                    "an entry of the due index belongs to no schedule or execution"
+                );
                 self.due.done(&entry);
             }
         }

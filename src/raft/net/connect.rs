@@ -103,7 +103,9 @@ impl PeerTransport for TcpTransport {
         Box::pin(async move {
             if request.len() > body_max(lane) {
                 let len = request.len();
-                return Err(PeerError::Unreachable(format!("{len} bytes are too many")));
+                return Err(PeerError::Unreachable(format!(
+                    "the message is too large ({len} bytes)"
+                )));
             }
             let link = shared.link(to, lane, &address);
             let connection = shared.connection(&link, to, lane, &address, until).await?;
@@ -122,7 +124,8 @@ impl PeerTransport for TcpTransport {
         let until = Instant::now() + deadline;
         Box::pin(async move {
             let greeted = timeout_at(until, shared.open(to, Lane::Control, &address)).await;
-            let greeted = greeted.unwrap_or_else(|_| Err("no answer in time".into()));
+            let greeted =
+                greeted.unwrap_or_else(|_| Err("the request to the other node timed out".into()));
             greeted
                 .map(drop)
                 .map_err(|why| PeerError::Unreachable(format!("{address}: {why}")))
@@ -216,7 +219,8 @@ impl Shared {
         address: &str,
     ) -> Result<Arc<Connection>, PeerError> {
         let made = timeout(CONNECT, self.open(to, lane, address)).await;
-        let made = made.unwrap_or_else(|_| Err("no answer to the handshake in time".into()));
+        let made =
+            made.unwrap_or_else(|_| Err("the handshake with the other node timed out".into()));
         match made {
             Ok(stream) => {
                 let connection = Connection::start(stream, lane, self.rt.as_ref());
@@ -321,7 +325,11 @@ impl Connection {
         match timeout_at(until, self.queue.send(frame)).await {
             Ok(Ok(())) => guard.sent = true,
             Ok(Err(_)) => return Err(PeerError::Unreachable("the connection broke".into())),
-            Err(_) => return Err(PeerError::Unreachable("its queue is full".into())),
+            Err(_) => {
+                return Err(PeerError::Unreachable(
+                    "too many messages are waiting to be sent to the other node".into(),
+                ));
+            }
         }
         // Broken between the two: the reader cleared the calls before this one was in.
         if self.is_broken() {

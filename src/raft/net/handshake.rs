@@ -66,9 +66,9 @@ const ALL: [Welcome; 10] = [
     Welcome::Unknown,
 ];
 
-const OTHER_CLUSTER: &str = "it belongs to another cluster, perhaps one of the same name: check cluster_name and the addresses";
-const LOST_ITS_DATA: &str = "it came back with another data directory: remove it from the cluster, and let it join \
-                             under a node_id that was never used";
+const OTHER_CLUSTER: &str = "the other node belongs to another cluster, perhaps one with the same name: check cluster_name and the addresses";
+const LOST_ITS_DATA: &str = "the other node came back with another data directory: remove it from the cluster, and let it join under a node_id that was \
+    never used";
 
 impl Welcome {
     /// For the caller: why it was refused. "It" is the listener.
@@ -76,20 +76,18 @@ impl Welcome {
         match self {
             Self::Ok => "welcome",
             Self::Version => {
-                "it speaks another version of the peer protocol: upgrade one of the two nodes"
+                "the other node uses another version of the peer protocol: upgrade one of the two nodes"
             }
             Self::Cluster => OTHER_CLUSTER,
             Self::Node => "another node answers at this address: check node_id and the addresses",
             Self::Replaced => LOST_ITS_DATA,
-            Self::Stranger => "it knows this node by another data directory",
+            Self::Stranger => "the other node knows this node_id with another data directory",
             Self::TooOld => "this node runs a version that is too old for the cluster",
             Self::TooOldHere => {
-                "it runs a version that is too old for the cluster: start it with the version of the other nodes"
+                "the other node runs a version that is too old for the cluster: start it with the version of the other nodes"
             }
             Self::Removed => "this node was removed from the cluster",
-            Self::Unknown => {
-                "it does not know this node: not as a member, and not as one of its cluster"
-            }
+            Self::Unknown => "the other node does not know this node as a member of its cluster",
         }
     }
 
@@ -98,22 +96,22 @@ impl Welcome {
         match self {
             Self::Ok | Self::Version | Self::Cluster => self.to_caller(),
             Self::Node => {
-                "it looks for another node at this address: check node_id and the addresses"
+                "a connecting node expected another node at this address: check node_id and the addresses"
             }
             Self::Replaced => {
-                "it knows this node by another data directory: if this node's disk was lost, remove it from the \
-                 cluster, and let it join under a node_id that was never used"
+                "the other node knows this node_id with another data directory: if this node's disk was lost, remove it from \
+                 the cluster, and let it join under a node_id that was never used"
             }
             Self::Stranger => {
-                "its data directory is not the one known under its number: if that node's disk was lost, let it join \
-                 under a node_id that was never used"
+                "a connecting node has a different data directory than its node_id had before: if that node's disk was lost, \
+                 let it join under a node_id that was never used"
             }
             Self::TooOld => Self::TooOldHere.to_caller(),
             Self::TooOldHere => {
                 "this node runs a version that is too old for its cluster: upgrade this node"
             }
-            Self::Removed => "it was removed from the cluster: stop it",
-            Self::Unknown => "it is not a member, and names another cluster, or no cluster",
+            Self::Removed => "a connecting node was removed from the cluster: stop it",
+            Self::Unknown => "a connecting node is not a member of this cluster",
         }
     }
 }
@@ -174,7 +172,7 @@ impl Hello {
     fn decode(body: Bytes) -> Result<Self, Fault> {
         let mut r = Reader::new(body, "handshake");
         Ok(Self {
-            lane: lane_of(r.u8()?).ok_or_else(|| r.bad("names an unknown lane"))?,
+            lane: lane_of(r.u8()?).ok_or_else(|| r.bad("names an unknown connection type"))?,
             from: r.u64()?,
             to: r.u64()?,
             from_birth: r.u64()?,
@@ -233,7 +231,8 @@ impl Answer {
         let byte = r.u8()?;
         let welcome = ALL.into_iter().find(|welcome| *welcome as u8 == byte);
         Ok(Self {
-            welcome: welcome.ok_or_else(|| r.bad("refuses for an unknown reason"))?,
+            welcome: welcome
+                .ok_or_else(|| r.bad("rejects the connection for an unknown reason"))?,
             version: r.u8()?,
             birth: r.u64()?,
             cluster_id: r.u64()?,
@@ -267,7 +266,7 @@ where
         return Err(Welcome::Version.to_caller().to_owned());
     }
     if first == TLS_ALERT {
-        return Err("it has [peer_tls], and this node has not".to_owned());
+        return Err("the other node has [peer_tls] configured, and this node does not".to_owned());
     }
     let mut said = vec![first];
     said.resize(ANSWER, 0);
@@ -277,13 +276,17 @@ where
     stream.read_exact(&mut proofs).await.map_err(broken)?;
     let secret = secrets
         .shared(Side::Listener, &[&hello, &said], &proofs)
-        .ok_or("it has another peer_secret than this node, or only one of the two has any")?;
+        .ok_or(
+            "the other node has a different peer_secret, or only one of the two nodes has one",
+        )?;
     let proof = secret.prove(Side::Caller, &[&hello, &said]);
     say(stream, &proof).await.map_err(broken)?;
     let answer = Answer::decode(&said).map_err(|fault| fault.to_string())?;
     if answer.welcome == Welcome::Ok && !VERSIONS.contains(&answer.version) {
         let version = answer.version;
-        return Err(format!("it chose version {version} of the peer protocol"));
+        return Err(format!(
+            "the other node chose version {version} of the peer protocol, which this node does not support"
+        ));
     }
     Ok(answer)
 }

@@ -53,7 +53,7 @@ impl Presence {
             (true, refused) => refused.to_listener(),
             // A caller with another secret hangs up, as does one that has waited too long.
             (false, _) => {
-                "the network is slow, or it has another peer_secret than this node, or only one of the two has any"
+                "the network is slow, or the other node has a different peer_secret, or only one of the two nodes has one"
             }
         };
         let (from, cluster) = (hello.from, &hello.cluster);

@@ -104,7 +104,8 @@ impl PeerSecrets {
             [new, earlier] => (new, earlier),
             _ => {
                 return Err(
-                    "holds more than two secrets; keep the new one and the one before it".into(),
+                    "holds more than two secrets; keep only the new one and the previous one"
+                        .into(),
                 );
             }
         };
@@ -116,7 +117,7 @@ impl PeerSecrets {
         };
         if !fits(new) || !fits(earlier) {
             return Err(format!(
-                "is shorter than 32 letters or longer than 256; {HOW}"
+                "is shorter than 32 characters or longer than 256; {HOW}"
             ));
         }
         let accepted = [new, earlier, &marked(new), &marked(earlier)].map(Secret::of);

@@ -39,7 +39,7 @@ pub(super) fn accept_loss(data_dir: &Path, applied: Option<Position>) -> Result<
     tracing::warn!(
         state_ends_at = applied.map(|p| p.index),
         log_ends_at = state.last.map(|p| p.index),
-        "the log was taken as it is: what came after its last entry is lost"
+        "accepted the Raft log in its current state; any entries after its last one are lost"
     );
     Ok(())
 }
@@ -59,7 +59,7 @@ fn set_aside(data_dir: &Path, why: &str) -> Result<(), Fault> {
     let to = data_dir.join(format!("log-damaged-{number}"));
     fs::rename(data_dir.join("log"), &to)
         .map_err(|e| Fault::storage(format!("rename the log to {}", to.display()), e))?;
-    tracing::warn!(why, path = %to.display(), "the log cannot be opened and was set aside; delete it when it is no longer needed");
+    tracing::warn!(why, path = %to.display(), "the Raft log cannot be opened and was moved aside; delete it when it is no longer needed");
     Ok(())
 }
 

@@ -313,6 +313,6 @@ pub(super) fn drop_files(shared: &Shared, upto: Option<u64>) {
         .db
         .delete_file_in_range_cf(&entries, key(0), key(upto));
     if let Err(error) = done {
-        tracing::warn!(%error, "files of purged log entries are kept for now");
+        tracing::warn!(%error, "cannot delete the files of purged log entries yet");
     }
 }

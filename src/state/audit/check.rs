@@ -87,7 +87,10 @@ pub fn check(
         None => walk.begin(watermark(cluster, class())),
     };
     if let Err(fault) = begun.and_then(|()| walk.fill(range, size, &mut page)) {
-        let what = format!("cannot go on after link {}: {fault}", walk.at.last.0.number);
+        let what = format!(
+            "cannot check the audit chain beyond link {}: {fault}",
+            walk.at.last.0.number
+        );
         page.items.push(finding(walk.at.until, what));
     }
     Some(page)
@@ -232,7 +235,8 @@ impl Walk<'_> {
         let record = value::decode::<AuditRecord>(bytes).ok();
         let problem = match record {
             None => Some("a record cannot be read"),
-            Some(_) => (token >= self.at.chained_from).then_some("a record is in no link"),
+            Some(_) => (token >= self.at.chained_from)
+                .then_some("an audit record is missing from the hash chain"),
         };
         Ok(Some(Checked {
             token,

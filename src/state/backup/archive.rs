@@ -211,7 +211,7 @@ impl Unpacking {
             if head.iter().all(|byte| *byte == 0) {
                 continue;
             }
-            let damaged = || Fault::corrupt("the archive is damaged, or no backup");
+            let damaged = || Fault::corrupt("the archive is damaged, or is not a backup");
             let (name, len, kind) = read_head(&head).ok_or_else(damaged)?;
             if kind.is_file() {
                 self.left = len;

@@ -48,11 +48,11 @@ pub fn compare(
         rows.read(
             usize::MAX,
             &mut |family, key, value| match other.get(family, key) {
-                Ok(None) if is_here => differs(family, key, "the peer does not have it"),
-                Ok(None) => differs(family, key, "only the peer has it"),
+                Ok(None) if is_here => differs(family, key, "the peer does not have this row"),
+                Ok(None) => differs(family, key, "only the peer has this row"),
                 Ok(Some(theirs)) => {
                     if is_here && rewritten(family, key, &theirs).unwrap_or(theirs) != value {
-                        differs(family, key, "the peer has another value");
+                        differs(family, key, "the peer has a different value for this row");
                     }
                 }
                 Err(fault) => failed = Err(fault),

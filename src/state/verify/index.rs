@@ -33,7 +33,7 @@ impl Check<'_> {
                     && line_of(&row).as_deref() == Some(key)
             });
             if !belongs {
-                let what = "a place in a line that no ready execution takes";
+                let what = "the queue entry belongs to no ready execution";
                 check.problem(|| row_name(Family::Lines, key), what);
             }
             Ok(())
@@ -54,7 +54,12 @@ impl Check<'_> {
                 };
                 let is_live = from.is_none_or(|from| entry.key.at >= from);
                 if is_live && !check.is_wanted(&entry)? {
-                    check.problem(name, format!("nobody waits for it: {entry:?}"));
+                    check.problem(
+                        name,
+                        format!(
+                            "the due index entry belongs to no schedule or execution: {entry:?}"
+                        ),
+                    );
                 }
                 Ok(())
             })?;

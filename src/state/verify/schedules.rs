@@ -50,7 +50,7 @@ impl Check<'_> {
         let (tenant, id) = (schedule.tenant, &schedule.id);
         let name = || format!("schedule {}/{id}", tenant.0);
         if key != keys::schedule(tenant, id) {
-            self.problem(name, "its key is another one's");
+            self.problem(name, "the row is stored under the key of another schedule");
         }
         if !self.resident.tenants.contains_key(&tenant) {
             self.problem(name, "its tenant does not exist");
@@ -80,10 +80,13 @@ impl Check<'_> {
                     self.knows(schedule, execution)?;
                 }
                 if !status.buffered.is_empty() && status.buffered.len() >= status.open.len() {
-                    self.problem(name, "what it has buffered waits for nothing");
+                    self.problem(
+                        name,
+                        "the schedule has buffered executions, but none that they wait for",
+                    );
                 }
                 if status.recent.len() > RECENT_MAX {
-                    self.problem(name, "it keeps too many outcomes");
+                    self.problem(name, "the schedule stores too many recent outcomes");
                 }
             }
         }
@@ -126,33 +129,51 @@ impl Check<'_> {
         let wanted = match &status.state {
             ScheduleState::Active => {
                 if status.next.is_none() && status.open.is_empty() {
-                    self.problem(name, "it is active with nothing to come and nothing open");
+                    self.problem(
+                        name,
+                        "the schedule is active, but has no next occurrence and no open execution",
+                    );
                 }
                 status.next.is_some()
             }
             ScheduleState::Paused(pause) => pause.until.is_some(),
             ScheduleState::Completed { .. } => {
                 if !status.open.is_empty() {
-                    self.problem(name, "it is completed with open executions");
+                    self.problem(name, "the schedule is completed, but has open executions");
                 }
                 true
             }
         };
         let is_active = status.state == ScheduleState::Active;
         if !is_active && status.next.is_some() {
-            self.problem(name, "it is not active and has a next occurrence");
+            self.problem(
+                name,
+                "the schedule is not active, but has a next occurrence",
+            );
         }
         if status
             .next
             .is_some_and(|next| next.nominal_at <= status.cursor)
         {
-            self.problem(name, "its next occurrence is decided already");
+            self.problem(
+                name,
+                "the schedule's next occurrence has already been fired or skipped",
+            );
         }
         match due_entry((tenant, id), status) {
-            None if wanted => self.problem(name, "nothing will wake it: it has no due entry"),
-            Some(_) if !wanted => self.problem(name, "it has a due entry without a cause"),
+            None if wanted => self.problem(
+                name,
+                "the schedule will never fire, because it has no due index entry",
+            ),
+            Some(_) if !wanted => self.problem(
+                name,
+                "the schedule has a due index entry, but nothing to wait for",
+            ),
             Some(entry) if !self.has_due(&entry)? => {
-                self.problem(name, format!("its due entry is missing: {entry:?}"));
+                self.problem(
+                    name,
+                    format!("the schedule's due index entry is missing: {entry:?}"),
+                );
             }
             None | Some(_) => {}
         }
@@ -161,7 +182,7 @@ impl Check<'_> {
         {
             self.problem(
                 name,
-                format!("the entry of its alarm is missing: {entry:?}"),
+                format!("the due index entry of the schedule's alarm is missing: {entry:?}"),
             );
         }
         Ok(())
@@ -178,7 +199,7 @@ impl Check<'_> {
             let name = || format!("schedule {}/{}", tenant.0, schedule.id);
             self.problem(
                 name,
-                format!("it holds {id} open, which is not an open one of it"),
+                format!("the schedule lists {id} as one of its open executions, but it is not"),
             );
         }
         Ok(())
@@ -209,7 +230,7 @@ impl Check<'_> {
         });
         if !belongs || key != own {
             let name = || format!("definition {} of {}/{id}", former.generation, tenant.0);
-            self.problem(name, "it belongs to no schedule");
+            self.problem(name, "the row belongs to no schedule");
         }
         Ok(())
     }

@@ -174,7 +174,7 @@ fn an_entry_below_its_watermark_counts_as_absent() {
     write(&world, Family::Meta, keys::CLUSTER, Some(row));
     let found = problems(&world);
     assert!(
-        found.iter().any(|p| p.contains("its due entry is missing")),
+        found.iter().any(|p| p.contains("entry is missing")),
         "the one that backs off is due before minute 1: {found:?}"
     );
 }
@@ -189,7 +189,7 @@ fn a_watermark_above_log_time_is_noticed() {
     write(&world, Family::Meta, keys::CLUSTER, Some(row));
     let found = problems(&world);
     assert!(
-        found.iter().any(|p| p.contains("above log time")),
+        found.iter().any(|p| p.contains("later than the log time")),
         "{found:?}"
     );
     assert!(

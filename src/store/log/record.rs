@@ -59,7 +59,7 @@ fn open_envelope(r: &mut Reader) -> Result<u16, Fault> {
     let version = r.u8()?;
     if format != FORMAT || version != VERSION {
         return Err(Fault::UnknownFormat(format!(
-            "log value with format {format}, kind {kind}, version {version}"
+            "the Raft log has a record that this version cannot read (format {format}, kind {kind}, version {version})"
         )));
     }
     Ok(kind)

@@ -52,13 +52,13 @@ impl Witnessed {
         if last < self.last {
             let (last, once) = (shown(last), shown(self.last));
             return Err(Loss::of(format!(
-                "it ends at {last} and once went to {once}"
+                "it ends at entry {last}, but had reached entry {once}"
             )));
         }
         if status.vote < self.vote {
             let term = |vote: Option<LogVote>| shown(vote.map(|v| v.term));
             let (term, once) = (term(status.vote), term(self.vote));
-            let what = format!("its vote is of term {term} and was once of term {once}");
+            let what = format!("its vote is for term {term}, but had reached term {once}");
             return Err(Loss::of(what));
         }
         Ok(())

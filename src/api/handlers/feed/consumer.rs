@@ -168,11 +168,15 @@ impl Consumer {
             ),
             Missed::Before(oldest) => (
                 Code::EventsGone,
-                format!("the feed begins after {oldest}, and you are at {position}; {ANEW}"),
+                format!(
+                    "the feed begins after {oldest}, but the request asks for position {position}; {ANEW}"
+                ),
             ),
             Missed::Beyond(newest) if is_stale => (
                 Code::IndexNotReached,
-                format!("this node is at {newest}, and you are at {position}"),
+                format!(
+                    "this node has reached position {newest}, but the request asks for {position}"
+                ),
             ),
             Missed::Beyond(newest) => (
                 Code::EventsGone,
