@@ -237,28 +237,40 @@ pub fn member(bytes: &[u8], name: &str) -> Option<String> {
 #[must_use]
 pub fn canonical(bytes: &[u8]) -> Vec<u8> {
     match serde_json::from_slice::<&RawValue>(bytes) {
-        Ok(value) => {
-            let mut out = String::with_capacity(bytes.len());
-            write_canonical(value, DEPTH_MAX, &mut out);
-            out.into_bytes()
-        }
+        Ok(value) => canonical_of(value),
         Err(_) => bytes.to_vec(),
     }
 }
 
+/// [`canonical`] for text that is known to be JSON.
+pub(crate) fn canonical_of(value: &RawValue) -> Vec<u8> {
+    let mut out = String::with_capacity(value.get().len());
+    write_canonical(value, DEPTH_MAX, &mut out);
+    out.into_bytes()
+}
+
+fn write_object<N: AsRef<str>>(members: &BTreeMap<N, &RawValue>, depth: usize, out: &mut String) {
+    out.push('{');
+    for (at, (name, member)) in members.iter().enumerate() {
+        if at > 0 {
+            out.push(',');
+        }
+        push_name(name.as_ref(), out);
+        write_canonical(member, depth - 1, out);
+    }
+    out.push('}');
+}
+
 fn write_canonical(value: &RawValue, depth: usize, out: &mut String) {
     if depth > 0 {
+        // Names without escapes can be borrowed, which saves an allocation for each.
+        if is_object(value)
+            && let Ok(members) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(value.get())
+        {
+            return write_object(&members, depth, out);
+        }
         if let Some(members) = members(value) {
-            out.push('{');
-            for (at, (name, member)) in members.iter().enumerate() {
-                if at > 0 {
-                    out.push(',');
-                }
-                push_name(name, out);
-                write_canonical(member, depth - 1, out);
-            }
-            out.push('}');
-            return;
+            return write_object(&members, depth, out);
         }
         if value.get().starts_with('[')
             && let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(value.get())
@@ -275,6 +287,7 @@ fn write_canonical(value: &RawValue, depth: usize, out: &mut String) {
         }
         // The same text may be written with different escapes.
         if value.get().starts_with('"')
+            && value.get().contains('\\')
             && let Ok(text) = serde_json::from_str::<String>(value.get())
         {
             out.push_str(&quoted(&text));
@@ -295,7 +308,11 @@ fn members(value: &RawValue) -> Option<Members<'_>> {
 }
 
 fn push_name(name: &str, out: &mut String) {
-    out.push_str(&quoted(name));
+    let needs_escape = |byte: u8| byte < b' ' || byte == b'"' || byte == b'\\';
+    match name.bytes().any(needs_escape) {
+        true => out.push_str(&quoted(name)),
+        false => out.extend(["\"", name, "\""]),
+    }
     out.push(':');
 }
 

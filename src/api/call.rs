@@ -240,16 +240,7 @@ impl Call {
     #[must_use]
     pub fn traceparent(&self) -> Option<String> {
         let text = self.request.header("traceparent").ok().flatten()?;
-        let lengths = [2, 32, 16, 2];
-        let parts: Vec<&str> = text.split('-').collect();
-        let is_hex = |p: &&str| {
-            p.bytes()
-                .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
-        };
-        let fits = parts.len() == lengths.len()
-            && parts.iter().zip(lengths).all(|(p, n)| p.len() == n)
-            && parts.iter().all(is_hex);
-        fits.then(|| text.to_owned())
+        is_traceparent(text).then(|| text.to_owned())
     }
 
     /// Whether the caller only wants to know what would happen.
@@ -410,6 +401,13 @@ pub fn percent_decode(text: &str) -> Option<String> {
         out.push(u8::try_from(high * 16 + low).ok()?);
     }
     String::from_utf8(out).ok()
+}
+
+/// Whether `text` has the form of a W3C trace context.
+pub(crate) fn is_traceparent(text: &str) -> bool {
+    let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
+    text.split('-').map(str::len).eq([2, 32, 16, 2])
+        && text.bytes().all(|byte| byte == b'-' || is_hex(byte))
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 
 use crate::Api;
 use crate::actions::Purpose;
-use crate::body::canonical;
+use crate::body::{canonical, canonical_of};
 use crate::call::Call;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
@@ -214,7 +214,7 @@ pub fn keys_of_items(
         }
         scoped.push(key.as_deref().map(|key| Idempotency {
             hash: scope_hash(&request.method, &path, key),
-            fingerprint: fingerprint(&canonical(item.get().as_bytes())),
+            fingerprint: fingerprint(&canonical_of(item)),
         }));
     }
     issues.finish()?;

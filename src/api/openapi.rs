@@ -299,7 +299,8 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
     if route.id == "submitExecutions" {
         out.push((
             "Prefer",
-            "`return=representation`: each accepted item's result also contains the execution.",
+            "`return=representation`: each accepted item's result also contains the execution. With \
+             `return=representation; compact`, an item may have `like_previous` instead, which is cheaper.",
         ));
     }
     if route.conditional {

@@ -19,6 +19,10 @@ pub struct KeyedBatch {
     /// that item as its body, so an item can be retried alone or in another batch. Do not also send the header.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idempotency_keys: Option<Vec<Option<String>>>,
+    /// One W3C trace context or `null` for each item. It replaces the request's `traceparent` header for that item. An
+    /// invalid one is ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traceparents: Option<Vec<Option<String>>>,
 }
 
 /// The result of one submission in a batch.
@@ -37,7 +41,11 @@ pub struct KeyedResult {
     /// The response body that the item would have received alone. Present only with `Prefer: return=representation`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub execution: Option<Execution>,
-    /// The execution's `ETag`. Present together with `execution`.
+    /// Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution equals
+    /// that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub like_previous: Option<bool>,
+    /// The execution's `ETag`. Present together with `execution` or `like_previous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etag: Option<String>,
     /// Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::Api;
 use crate::actions::{Done, Purpose};
 use crate::body::canonical;
-use crate::call::Call;
+use crate::call::{Call, is_traceparent};
 use crate::convert::execution::submission;
 use crate::idempotency::fingerprint;
 use crate::issues::{At, Issues};
@@ -103,7 +103,7 @@ impl Api {
         self: &Arc<Self>,
         call: &Call,
         tenant: &TenantId,
-        items: Vec<wire::SubmitExecution>,
+        (items, traceparents): (Vec<wire::SubmitExecution>, &[Option<String>]),
         purposes: &[Purpose],
     ) -> Result<Vec<Result<Option<Done>, Error>>, Error> {
         let now = self.leader.now();
@@ -114,7 +114,12 @@ impl Api {
         let mut places = Vec::with_capacity(items.len());
         for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
             match self.submission(call, &place.index(i), item, (tenant, now)) {
-                Ok(command) => {
+                Ok(mut command) => {
+                    if let Some(Some(own)) = traceparents.get(i)
+                        && is_traceparent(own)
+                    {
+                        command.traceparent = Some(own.clone());
+                    }
                     let command = ExecutionCommand::Submit(Box::new(command));
                     let command = Command::Execution(command);
                     envelopes.push(self.envelope(call, purpose, command));

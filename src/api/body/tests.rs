@@ -166,6 +166,14 @@ fn canonical_form_ignores_order_blanks_and_escapes() {
     assert_ne!(a, canonical(br#"{"a":null,"b":[1,{"x":"B","y":2}]}"#));
 }
 
+/// Stored fingerprints are hashes of this text, so it must never change.
+#[test]
+fn canonical_text_escapes_only_quotes_backslashes_and_control_characters() {
+    let sent = r#"{"é":"ü/","z":1,"z":1.50,"o":{"\u0061\"\n":"\u00fc\/\u0001","\\":[]}}"#;
+    let expected = r#"{"o":{"\\":[],"a\"\n":"ü/\u0001"},"z":1.50,"é":"ü/"}"#;
+    assert_eq!(canonical(sent.as_bytes()), expected.as_bytes());
+}
+
 proptest! {
     #[test]
     fn no_bytes_make_reading_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {

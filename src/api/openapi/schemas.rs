@@ -48,7 +48,10 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         ],
     ),
     ("ScheduleStatus", &["upcoming"]),
-    ("SubmitResult", &["execution", "etag", "replayed"]),
+    (
+        "SubmitResult",
+        &["execution", "like_previous", "etag", "replayed"],
+    ),
 ];
 
 /// Names of the schemas that calls use directly.

@@ -77,3 +77,68 @@ async fn keys_that_do_not_fit_reject_the_batch_before_anything_is_stored() {
     }
     assert!(api.pages(EXECUTIONS, 10).await.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_compact_response_expands_to_the_full_one() {
+    let api = Node::leading();
+    let urgent = json!({"kind": "a", "queue": "q", "priority": 9});
+    let unique = json!({"kind": "a", "queue": "q", "unique": {"key": "u", "on_conflict": "return_existing"}});
+    let items = json!([
+        item(1),
+        item(2),
+        item(3),
+        urgent,
+        urgent,
+        item(4),
+        item(4),
+        item(5),
+        unique,
+        unique
+    ]);
+    let keys = ["A", "B", "C", "D", "E", "F", "F", "G", "H", "I"];
+    let body = json!({"items": items, "idempotency_keys": keys}).to_string();
+    let prefer = [("prefer", "return=representation; compact")];
+    let compact = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
+    // Repeated items are never left out.
+    let full = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
+    let (mut left_out, mut execution) = (Vec::new(), Value::Null);
+    for (i, result) in compact.body["items"].as_array().unwrap().iter().enumerate() {
+        if result["like_previous"] == true {
+            left_out.push(i);
+            assert_eq!(result.get("execution"), None);
+            execution["execution_id"] = result["execution_id"].clone();
+            execution["revision"] = result["etag"].as_str().unwrap().trim_matches('"').into();
+        } else {
+            execution = result["execution"].clone();
+        }
+        assert_eq!(execution, full.body["items"][i]["execution"], "item {i}");
+    }
+    assert_eq!(left_out, [1, 2, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_item_has_its_own_trace_context() {
+    let api = Node::leading();
+    let trace = |digit: &str| format!("00-{}-{}-01", digit.repeat(32), digit.repeat(16));
+    let shared = trace("c");
+    let headers = [
+        ("prefer", "return=representation; compact"),
+        ("traceparent", shared.as_str()),
+    ];
+    let items = [item(1), item(2), item(3), item(4)];
+    let body = json!({"items": items, "traceparents": [trace("a"), trace("b"), null, "invalid"]});
+    let response = api
+        .ask_with("POST", BATCH, &body.to_string(), &headers)
+        .await
+        .must(200);
+    let stored =
+        [0, 1, 2, 3].map(|i| response.body["items"][i]["execution"]["traceparent"].clone());
+    assert_eq!(
+        stored,
+        ["a", "b", "c", "c"].map(|digit| json!(trace(digit)))
+    );
+
+    let body = json!({"items": items, "traceparents": [trace("a")]}).to_string();
+    let rejected = api.ask("POST", BATCH, &body).await.must(422);
+    assert_eq!(rejected.pointer(), "/traceparents");
+}

@@ -3,8 +3,11 @@
 //! Client libraries use it to combine concurrent single submissions, so an item must behave as it would alone: same
 //! idempotency key, same status, and on request the same response body.
 
+mod compact;
+
 use std::sync::Arc;
 
+use self::compact::{Run, alike};
 use super::{shown_after, submitted};
 use crate::Api;
 use crate::actions::Done;
@@ -26,9 +29,10 @@ const INLINE_READS_MAX: usize = 100;
 type ItemResult = Result<Option<Done>, Error>;
 
 /// The optional parts of each item's result.
-#[derive(Clone, Copy)]
 struct Shown {
     executions: bool,
+    /// For each item, whether it was submitted with the settings of the previous one. Empty without `Prefer: compact`.
+    alike: Vec<bool>,
     /// Only for items with their own keys: a batch that is repeated under one key gets an identical response.
     replays: bool,
 }
@@ -52,13 +56,24 @@ pub(super) fn route() -> Route {
 }
 
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::KeyedBatch = call.body()?;
+    let mut body: wire::KeyedBatch = call.body()?;
     let count = body.items.len();
     let mut issues = Issues::default();
     issues.length(&At::Root.key("items"), count, &limits::BATCH_ITEMS);
     if let Some(keys) = &body.idempotency_keys {
         let place = At::Root.key("idempotency_keys");
         issues.length(&place, keys.len(), &limits::BATCH_ITEMS);
+    }
+    if let Some(traceparents) = &body.traceparents {
+        let (root, entries) = (At::Root, traceparents.len());
+        let place = root.key("traceparents");
+        issues.length(&place, entries, &limits::BATCH_ITEMS);
+        if entries != count {
+            let detail = format!(
+                "has {entries} entries for {count} items; send one trace context or null for each"
+            );
+            issues.add(&place, "invalid", detail);
+        }
     }
     issues.finish()?;
     let purpose = api.purpose(&call, None)?;
@@ -80,17 +95,24 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             .enumerate()
             .map(|(i, item)| (tenant.as_str(), i, Requests::of_submission(item))),
     );
+    let is_full = call.request.prefers("return=representation");
+    let traceparents = body.traceparents.unwrap_or_default();
+    // A dry run shows no ids, so its items could not be told apart.
+    let alike = match is_full && call.request.prefers("compact") && call.rehearsal.is_none() {
+        true => alike(&mut body.items, &traceparents),
+        false => Vec::new(),
+    };
     let results = api
-        .submit_executions(&call, &tenant, body.items, &purposes)
+        .submit_executions(&call, &tenant, (body.items, &traceparents), &purposes)
         .await?;
     let done = results.iter().flatten().flatten();
     let index = done.map(|done| done.index).max();
-    let is_full = call.request.prefers("return=representation");
     let shown = Shown {
         executions: is_full,
+        alike,
         replays: body.idempotency_keys.is_some(),
     };
-    let respond = move |api: &Api| response(api, &call, &tenant, results, shown);
+    let respond = move |api: &Api| response(api, &call, &tenant, results, &shown);
     let reply = match is_full && count > INLINE_READS_MAX {
         true => api.long_read(respond).await?,
         false => respond(&api)?,
@@ -107,11 +129,11 @@ fn response(
     call: &Call,
     tenant: &TenantId,
     results: Vec<ItemResult>,
-    shown: Shown,
+    shown: &Shown,
 ) -> Result<Reply, Error> {
-    let accepted = |result: ItemResult| -> Result<wire::KeyedResult, Error> {
-        let done = result?.ok_or(Refusal::Superseded)?;
-        let (written, id) = submitted(&done)?;
+    let mut run: Option<Run> = None;
+    let mut accepted = |at: usize, done: &Done| -> Result<wire::KeyedResult, Error> {
+        let (written, id) = submitted(done)?;
         let mut item = wire::KeyedResult::default();
         item.execution_id = call.told_id(&id);
         item.outcome = Some(written_word(written).to_owned());
@@ -120,8 +142,18 @@ fn response(
             _ => 201,
         };
         item.replayed = (shown.replays && done.is_replayed).then_some(true);
-        if shown.executions {
-            let (execution, revision) = shown_after(api, call, (tenant, &id), &done)?;
+        if let Some(revision) = run.as_ref().and_then(|run| run.revision_of(at)) {
+            item.like_previous = Some(true);
+            item.etag = Some(format!("\"{revision}\""));
+        } else if shown.executions {
+            let (execution, revision) = shown_after(api, call, (tenant, &id), done)?;
+            if run.as_ref().is_none_or(|run| run.ends_before(at)) {
+                let read = |done: &Done| {
+                    let (_, id) = submitted(done).ok()?;
+                    Some(shown_after(api, call, (tenant, &id), done).ok()?.1)
+                };
+                run = Run::starting_at((at, revision), &results, &shown.alike, read);
+            }
             item.execution = Some(execution);
             item.etag = Some(format!("\"{revision}\""));
         }
@@ -129,8 +161,13 @@ fn response(
     };
     let mut body = wire::KeyedResults::default();
     body.items = results
-        .into_iter()
-        .map(|result| accepted(result).unwrap_or_else(|error| rejected(&error)))
+        .iter()
+        .enumerate()
+        .map(|(at, result)| match result {
+            Ok(Some(done)) => accepted(at, done).unwrap_or_else(|error| rejected(&error)),
+            Ok(None) => rejected(&Refusal::Superseded.into()),
+            Err(error) => rejected(error),
+        })
         .collect();
     let reply = Reply::json(200, &body)?;
     Ok(match shown.executions {
