@@ -59,6 +59,7 @@ mod error;
 mod executions;
 mod feed;
 mod foreign;
+mod health;
 mod leases;
 mod lenient;
 mod lists;

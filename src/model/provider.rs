@@ -66,6 +66,19 @@ pub struct ObservedJob {
     pub duplicate: bool,
     pub changed_at: Option<Timestamp>,
     pub last_run_at: Option<Timestamp>,
+    /// The leader's verdict on the job's run history. Only changes of it are logged, not every run.
+    pub run_problem: Option<RunProblem>,
+}
+
+/// Evidence that an enabled job does not do its work.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunProblem {
+    /// `true`: its latest run failed. `false`: a run that was due did not start.
+    pub has_failed: bool,
+    /// When that run ended, or was due. Calendar time.
+    pub at: Timestamp,
+    /// The provider's error. It may quote the job's definition.
+    pub error: Option<String>,
 }
 
 /// A name at a provider: that of a resource, or of a job that the last complete scan found.

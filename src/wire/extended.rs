@@ -1,12 +1,14 @@
 //! Response fields that were added to released types. Those types are exhaustive, so the additions stand beside them.
 
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use crate::Instant;
 
 /// A released response type together with the fields that it gained. In JSON both are one object.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Extended<T, A> {
     /// The released fields.
@@ -21,6 +23,17 @@ impl<T, A> Extended<T, A> {
     /// Joins the two.
     pub const fn new(base: T, added: A) -> Self {
         Self { base, added }
+    }
+}
+
+/// Parses the object once for each part, because serde's `flatten` cannot read a type that contains a [`Json`](crate::Json).
+impl<'de, T: DeserializeOwned, A: DeserializeOwned> Deserialize<'de> for Extended<T, A> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let object = Box::<RawValue>::deserialize(deserializer)?;
+        Ok(Self {
+            base: serde_json::from_str(object.get()).map_err(D::Error::custom)?,
+            added: serde_json::from_str(object.get()).map_err(D::Error::custom)?,
+        })
     }
 }
 

@@ -53,6 +53,7 @@ mod explain;
 mod extended;
 mod feed;
 mod forecast;
+mod health;
 pub mod http_call;
 #[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
 mod in_process;
@@ -101,6 +102,10 @@ pub use explain::{ExplainedGate, Explanation, WaitingWork};
 pub use extended::{AuditRecordAdded, DeadLetterStats, Extended, QueueStatsAdded};
 pub use feed::{Feed, FeedEvent, FeedEvents};
 pub use forecast::{Forecast, ForecastSchedule};
+pub use health::{
+    CollectionSummary, ControlSummaryAdded, FullHealth, FullJob, FullSummary, JobRuns, PlanHealth,
+    ProviderJobAdded, ResourceHealthAdded, Severity, health_state,
+};
 pub use http_call::{HttpCall, HttpPayload};
 pub use lease::{
     Claim, ClaimResult, CompleteItem, CompleteLeases, FailItem, FailLeases, Lease, LeaseRef,

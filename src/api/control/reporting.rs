@@ -47,6 +47,7 @@ pub(super) fn observed(issues: &mut Issues, at: &At<'_>, job: wire::ProviderJob)
         duplicate: job.duplicate.unwrap_or_default(),
         changed_at: job.changed_at.map(|at| at.0),
         last_run_at: job.last_run_at.map(|at| at.0),
+        run_problem: None,
     }
 }
 

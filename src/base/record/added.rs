@@ -362,6 +362,8 @@ pub const ADDED: &[Added] = &[
     row("PutDeadLetterLimit", "", 0, 3),
     row("MaintainDeadLetters", "", 0, 3),
     row("ClusterState", "", 20, 3),
+    row("ObservedJob", "", 8, 3),
+    row("RunProblem", "", 0, 3),
     row("ClusterState", "", 21, 3),
     row("BackupAttempt", "", 0, 3),
     row("RecordMembers", "", 0, 3),
