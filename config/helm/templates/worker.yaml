@@ -1,0 +1,80 @@
+{{- if .Values.worker.enabled }}
+{{- $worker := .Values.worker }}
+{{- $name := include "punctual.name" . }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}-worker
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "punctual.labels" (list . "worker") | nindent 4 }}
+spec:
+  {{- if not $worker.keda.prometheusUrl }}
+  replicas: {{ $worker.replicas }}
+  {{- end }}
+  selector:
+    matchLabels: {{- include "punctual.selector" (list . "worker") | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "punctual.labels" (list . "worker") | nindent 8 }}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ $worker.terminationGracePeriodSeconds }}
+      imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      containers:
+        - name: worker
+          image: {{ $worker.image | default (include "punctual.image" .) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [punctual, worker, --queue, {{ $worker.queue | quote }}, --slots, {{ $worker.slots | quote }}]
+          args: {{- toYaml $worker.args | nindent 12 }}
+          env:
+            {{- include "punctual.clientEnv" . | nindent 12 }}
+            - name: PUNCTUAL_TOKEN_FILE
+              value: /etc/punctual/worker/token
+            {{- with $worker.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          resources: {{- toYaml $worker.resources | nindent 12 }}
+          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
+          volumeMounts:
+            - { name: tmp, mountPath: /tmp }
+            - { name: token, mountPath: /etc/punctual/worker, readOnly: true }
+            {{- if .Values.tls.secretName }}
+            - { name: tls, mountPath: /etc/punctual/tls, readOnly: true }
+            {{- end }}
+      volumes:
+        - { name: tmp, emptyDir: {} }
+        - name: token
+          secret:
+            secretName: {{ required "worker.tokenSecret is required: a worker needs a token with the role worker" $worker.tokenSecret | quote }}
+            defaultMode: 288 # 0440
+        {{- with .Values.tls.secretName }}
+        # Only the authority: jobs must not be able to read the nodes' key.
+        - name: tls
+          secret: { secretName: {{ . | quote }}, items: [{ key: ca.crt, path: ca.crt }] }
+        {{- end }}
+{{- with $worker.keda.prometheusUrl }}
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  name: {{ $name }}-worker
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "punctual.labels" (list $ "worker") | nindent 4 }}
+spec:
+  scaleTargetRef:
+    name: {{ $name }}-worker
+  minReplicaCount: {{ $worker.keda.minReplicas }}
+  maxReplicaCount: {{ $worker.keda.maxReplicas }}
+  triggers:
+    - type: prometheus
+      metadata:
+        serverAddress: {{ . | quote }}
+        {{- $series := printf "namespace=%q,service=\"%s-peers\"" $.Release.Namespace $name }}
+        {{- if ne $worker.queue "*" }}{{ $series = printf "%s,queue=%q" $series $worker.queue }}{{ end }}
+        # Every node reports the same backlog. KEDA runs one pod for each `threshold` jobs.
+        query: {{ printf "sum(max by (queue) (punctual_queue_backlog{%s}))" $series | quote }}
+        threshold: {{ $worker.slots | quote }}
+{{- end }}
+{{- end }}

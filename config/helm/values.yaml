@@ -1,0 +1,104 @@
+# Number of nodes: 1, 3 or 5. You can raise it at any time. Before you lower it, see docs/guides/kubernetes.md.
+replicas: 3
+
+image:
+  # Required: where you pushed the image of the release.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Any key of docs/reference/configuration.md, nested as in the TOML file. The chart passes them as environment variables.
+config:
+  log:
+    format: json
+
+# A Secret with the keys `peer-secret` and `admin-token`. If empty, the chart generates one.
+# Set it with Argo CD or `helm template`, which would generate new values each time.
+existingSecret: ""
+
+# Environment variables, volumes and mounts for the nodes, for example for PUNCTUAL_SECRET_NAME or backups.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# The size and class cannot be changed through the chart after the first install.
+persistence:
+  size: 20Gi
+  storageClass: ""
+
+# The node derives its cache size and connection limit from the memory limit.
+resources:
+  requests: { cpu: 500m, memory: 1Gi }
+  limits: { memory: 1Gi }
+
+# `required` never puts two nodes on one machine. `preferred` does if there are too few machines.
+antiAffinity: preferred
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+serviceAccountName: ""
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 7070
+  runAsGroup: 7070
+  fsGroup: 7070
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+
+clusterDomain: cluster.local
+# Use "[::]" in an IPv6 cluster.
+bindAddress: 0.0.0.0
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+tls:
+  # A Secret with `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. If set, the API accepts only HTTPS.
+  # The certificate must name NAME.NAMESPACE.svc and *.NAME-peers.NAMESPACE.svc.cluster.local.
+  secretName: ""
+  # Also use the certificate for mutual TLS between nodes. It then needs serverAuth and clientAuth.
+  peers: false
+
+ingress:
+  # If set, the chart creates an Ingress. Its controller must allow responses that take 90 seconds.
+  host: ""
+  className: ""
+  tlsSecretName: ""
+  annotations: {}
+
+serviceMonitor:
+  enabled: false
+  # Required: a Secret whose key `token` holds a token with the role viewer.
+  tokenSecret: ""
+  interval: 15s
+  labels: {}
+
+worker:
+  enabled: false
+  # Required: a Secret whose key `token` holds a token with the role worker.
+  tokenSecret: ""
+  # An image with `punctual` on its PATH and with your program. Default: the nodes' image.
+  image: ""
+  queue: default
+  slots: 4
+  # Further arguments of `punctual worker`, such as ["--", "/app/send-mail"].
+  args: [--http]
+  replicas: 1
+  env: []
+  resources: {}
+  # Time for running jobs to finish when a pod stops.
+  terminationGracePeriodSeconds: 300
+  # Scales the workers by punctual_queue_backlog. Needs KEDA, and a Prometheus that scrapes the nodes.
+  keda:
+    prometheusUrl: ""
+    minReplicas: 0
+    maxReplicas: 10
