@@ -4,14 +4,17 @@
 
 use std::time::Duration;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{JOBS_MAX, Provider, excerpt, sent};
 use punctual_client::worker::{Handler, Outcome, Work};
-use punctual_client::{Client, Error};
+use punctual_client::{Call, Client, Error};
 use punctual_wire::{
-    Lease, Mutation, ProviderJob, ScanReport, SendOutcome, SendResult, StepPayload, StepReport,
-    system,
+    FullJob, JobRuns, Lease, Mutation, ScanAnswer, ScanReport, SendOutcome, SendResult, StepAnswer,
+    StepPayload, StepReport, system,
 };
 
 /// A scan has many pages: it may take as long as so many single reads.
@@ -43,8 +46,44 @@ impl Handler for Attempts {
     }
 }
 
+/// The run history of each job of a report, in order.
+type Histories = Vec<Option<JobRuns>>;
+
+/// A step or scan report in which each job has its `runs`. `None`: no job has any.
+fn with_runs(report: &impl Serialize, histories: &Histories) -> Option<Value> {
+    histories.iter().flatten().next()?;
+    let mut report = serde_json::to_value(report).ok()?;
+    let jobs = match report.get("jobs").is_some() {
+        true => report.get_mut("jobs")?.as_array_mut()?.as_mut_slice(),
+        false => std::slice::from_mut(report.get_mut("job")?),
+    };
+    for (job, runs) in jobs.iter_mut().zip(histories) {
+        let runs = serde_json::to_value(runs).ok()?;
+        job.as_object_mut()?.insert("runs".to_owned(), runs);
+    }
+    Some(report)
+}
+
 impl Attempts {
-    async fn read(&self, name: Option<&str>) -> Result<Vec<ProviderJob>, String> {
+    /// Sends a report to `steps:report` or `scans:report`.
+    async fn report<T: DeserializeOwned>(
+        &self,
+        lease: &Lease,
+        noun: &str,
+        (report, histories): &(impl Serialize + Sync, Histories),
+    ) -> Result<T, Error> {
+        let post = || Call::repeatable_post(format!("/v1/queues/{}/{noun}:report", lease.queue));
+        if let Some(full) = with_runs(report, histories) {
+            match self.client.call(post().json(&full)?).await {
+                // A server of an earlier release does not know `runs`.
+                Err(Error::Problem(problem)) if problem.code == "invalid_request" => {}
+                other => return other.map(|answer| answer.value),
+            }
+        }
+        Ok(self.client.call(post().json(report)?).await?.value)
+    }
+
+    async fn read(&self, name: Option<&str>) -> Result<Vec<FullJob>, String> {
         let limit = self.provider.read_timeout * name.map_or(READS_IN_A_SCAN, |_| 1);
         let error = match timeout(limit, self.provider.adapter.read(name)).await {
             Ok(Ok(jobs)) if jobs.len() <= JOBS_MAX => return Ok(jobs),
@@ -65,15 +104,18 @@ impl Attempts {
     }
 
     async fn scan(&self, lease: &Lease) -> Result<(), Error> {
-        let report = |read: Result<Vec<ProviderJob>, String>| async move {
+        let report = |read: Result<Vec<FullJob>, String>| async move {
+            let error = read.as_ref().err().cloned();
+            let jobs = read.unwrap_or_default().into_iter();
+            let (jobs, histories): (Vec<_>, Histories) =
+                jobs.map(|job| (job.base, job.added.runs)).unzip();
             let report = ScanReport {
                 worker_id: self.provider.settings.worker_id.clone(),
                 lease: lease.reference(),
-                error: read.as_ref().err().cloned(),
-                jobs: read.ok(),
+                jobs: error.is_none().then_some(jobs),
+                error,
             };
-            self.client
-                .report_scan(&lease.queue, &report)
+            self.report::<ScanAnswer>(lease, "scans", &(report, histories))
                 .await
                 .map(drop)
         };
@@ -89,29 +131,34 @@ impl Attempts {
         }
     }
 
-    async fn observe(&self, lease: &Lease, name: &str, sent: Option<SendResult>) -> StepReport {
+    async fn observe(
+        &self,
+        lease: &Lease,
+        name: &str,
+        sent: Option<SendResult>,
+    ) -> (StepReport, Histories) {
         let read = self.read(Some(name)).await;
-        StepReport {
+        let absent = read.as_ref().is_ok_and(Vec::is_empty).then_some(true);
+        let error = read.as_ref().err().cloned();
+        let job = read.unwrap_or_default().pop();
+        let (job, runs) = job.map(|job| (job.base, job.added.runs)).unzip();
+        let report = StepReport {
             worker_id: self.provider.settings.worker_id.clone(),
             lease: lease.reference(),
-            absent: read.as_ref().is_ok_and(Vec::is_empty).then_some(true),
-            error: read.as_ref().err().cloned(),
-            job: read.unwrap_or_default().pop(),
+            absent,
+            error,
+            job,
             sent,
             adapter_version: Some(self.provider.adapter.version().into()),
-        }
+        };
+        (report, Vec::from_iter(runs))
     }
 
     async fn step(&self, lease: &Lease, name: &str) -> Result<(), Error> {
         let before = self.observe(lease, name, None).await;
         let asked = Instant::now();
-        let Some(call) = self
-            .client
-            .report_step(&lease.queue, &before)
-            .await?
-            .value
-            .send
-        else {
+        let answer: StepAnswer = self.report(lease, "steps", &before).await?;
+        let Some(call) = answer.send else {
             return Ok(());
         };
         let result = self
@@ -122,8 +169,7 @@ impl Attempts {
             "{}", if call.delete { "delete" } else if call.enabled { "put" } else { "put, disabled" }
         );
         let after = self.observe(lease, name, Some(result)).await;
-        self.client
-            .report_step(&lease.queue, &after)
+        self.report::<StepAnswer>(lease, "steps", &after)
             .await
             .map(drop)
     }

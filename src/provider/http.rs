@@ -15,7 +15,9 @@ use tokio::time::Instant;
 use super::{Adapter, JOBS_MAX, sent};
 use punctual_base::time::Millis;
 use punctual_client::{Authorities, HttpTransport, Method, Request, Response, Transport as _};
-use punctual_wire::{Mutation, ProviderJob, SendOutcome, SendResult};
+use punctual_wire::{
+    Extended, FullJob, Mutation, ProviderJob, ProviderJobAdded, SendOutcome, SendResult,
+};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -33,9 +35,26 @@ pub(super) struct Http {
     transport: HttpTransport,
 }
 
+/// The optional field `runs` of a job. A service may already use that name for something else, which is ignored.
+#[derive(Deserialize)]
+struct Optional {
+    #[serde(default)]
+    runs: Value,
+}
+
+type Job = Extended<ProviderJob, Optional>;
+
+fn full(job: Job) -> FullJob {
+    let mut added = ProviderJobAdded::default();
+    if job.added.runs.is_object() {
+        added.runs = serde_json::from_value(job.added.runs).ok();
+    }
+    Extended::new(job.base, added)
+}
+
 #[derive(Deserialize)]
 struct Page {
-    items: Vec<ProviderJob>,
+    items: Vec<Job>,
     next_cursor: Option<String>,
 }
 
@@ -91,11 +110,11 @@ impl Http {
         })
     }
 
-    async fn list(&self) -> Result<Vec<ProviderJob>, String> {
+    async fn list(&self) -> Result<Vec<FullJob>, String> {
         let (mut jobs, mut query) = (Vec::new(), String::new());
         while jobs.len() <= JOBS_MAX {
             let page: Page = parsed(&self.send(Method::Get, &query, None, None).await?)?;
-            jobs.extend(page.items);
+            jobs.extend(page.items.into_iter().map(full));
             let Some(cursor) = page.next_cursor.filter(|cursor| !cursor.is_empty()) else {
                 break;
             };
@@ -110,10 +129,7 @@ impl Adapter for Http {
         "http/1"
     }
 
-    fn read<'a>(
-        &'a self,
-        name: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<ProviderJob>, String>> {
+    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>> {
         Box::pin(async move {
             match name {
                 Some(name) => observed(
@@ -173,14 +189,14 @@ fn parsed<T: DeserializeOwned>(answer: &Response) -> Result<T, String> {
     }
 }
 
-fn observed(name: &str, answer: &Response) -> Result<Vec<ProviderJob>, String> {
+fn observed(name: &str, answer: &Response) -> Result<Vec<FullJob>, String> {
     // A gateway without its service says 404 too, and a deletion would count as verified.
     let says_absent = |body: Value| body["absent"] == true;
     if answer.status == 404 && serde_json::from_slice(&answer.body).is_ok_and(says_absent) {
         return Ok(Vec::new());
     }
-    let job: ProviderJob = parsed(answer)?;
-    if job.name != name {
+    let job = full(parsed(answer)?);
+    if job.base.name != name {
         return Err(format!(
             "the answer does not follow the contract: its name is not {name}"
         ));
@@ -211,6 +227,28 @@ fn judged(answer: &Response) -> SendResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn run_history_is_optional_and_other_fields_named_runs_are_ignored() {
+        for (runs, succeeded) in [
+            (
+                r#"{"succeeded": false, "error": "disk full"}"#,
+                Some(Some(false)),
+            ),
+            ("{}", Some(None)),
+            ("null", None),
+            ("17", None),
+            ("[]", None),
+        ] {
+            let answer = Response {
+                status: 200,
+                body: format!(r#"{{"name": "a", "enabled": true, "runs": {runs}}}"#).into(),
+                ..Response::default()
+            };
+            let job = observed("a", &answer).unwrap().remove(0);
+            assert_eq!(job.added.runs.map(|it| it.succeeded), succeeded, "{runs}");
+        }
+    }
 
     #[test]
     fn only_the_service_itself_can_say_that_a_job_is_absent() {

@@ -19,16 +19,19 @@
     )
 )]
 
+use std::path::Path;
+
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use punctual_client::worker::{Drain, Settings, Worker};
 use punctual_client::{Client, Error};
-use punctual_wire::{Mutation, ProviderJob, SendOutcome, SendResult};
+use punctual_wire::{FullJob, Mutation, SendOutcome, SendResult, system};
 
 mod attempt;
 mod config;
 mod crontab;
+mod events;
 mod http;
 mod pg_cron;
 
@@ -43,10 +46,14 @@ trait Adapter: Send + Sync {
     fn version(&self) -> &'static str;
 
     /// The job of this name, if it is there; without a name, every job.
-    fn read<'a>(&'a self, name: Option<&'a str>)
-    -> BoxFuture<'a, Result<Vec<ProviderJob>, String>>;
+    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>>;
 
     fn write<'a>(&'a self, call: &'a Mutation, deadline: Instant) -> BoxFuture<'a, SendResult>;
+
+    /// The directory whose file changes should start a scan.
+    fn watched(&self) -> Option<&Path> {
+        None
+    }
 }
 
 fn sent(outcome: SendOutcome, detail: &str) -> SendResult {
@@ -86,14 +93,25 @@ impl Provider {
             "waiting for steps and scans"
         );
         let settings = self.settings.clone();
+        let (queue, directory) = (
+            system::queue(&self.name),
+            self.adapter.watched().map(Path::to_owned),
+        );
         let attempts = attempt::Attempts {
             provider: self,
             client: client.clone(),
         };
-        Worker::new(settings, client, attempts)
-            .without_prefetch()
-            .run(drain)
-            .await
-            .map(drop)
+        let events = async {
+            if let Some(directory) = &directory {
+                let error = events::watch(directory, &client, &queue).await;
+                tracing::warn!(queue, %error, "cannot watch the directory; only periodic scans will find changes");
+            }
+            std::future::pending().await
+        };
+        let worker = Worker::new(settings, client.clone(), attempts).without_prefetch();
+        tokio::select! {
+            ended = worker.run(drain) => ended.map(drop),
+            never = events => never,
+        }
     }
 }

@@ -19,12 +19,16 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::{Adapter, sent};
+use daemon::{Daemon, is_plain};
 use punctual_base::rt::SystemClock;
 use punctual_base::time::Clock as _;
 use punctual_crontab::{Dialect, Flavour, Options, UserColumn};
-use punctual_wire::{Json, Mutation, ProviderJob, SendOutcome, SendResult};
+use punctual_wire::{
+    Extended, FullJob, Json, Mutation, ProviderJob, ProviderJobAdded, SendOutcome, SendResult,
+};
 use text::{Job, Marker, Spec, Text};
 
+mod daemon;
 mod text;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -35,6 +39,9 @@ pub(super) struct Crontab {
     directory: PathBuf,
     /// Whose jobs may be written; `None`: everybody's.
     users: Option<Vec<String>>,
+    flavour: Daemon,
+    /// Whether a change of a file starts a scan.
+    watch: bool,
 }
 
 impl Default for Crontab {
@@ -42,6 +49,8 @@ impl Default for Crontab {
         Self {
             directory: "/etc/cron.d".into(),
             users: None,
+            flavour: Daemon::installed(),
+            watch: true,
         }
     }
 }
@@ -51,13 +60,6 @@ struct CronFile {
     text: Text,
     /// `None`: it is not there yet.
     metadata: Option<Metadata>,
-}
-
-fn cron_reads(name: &str) -> bool {
-    !name.is_empty()
-        && name
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
 }
 
 fn is_unknown(user: &str) -> bool {
@@ -72,27 +74,38 @@ fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 impl CronFile {
-    /// `root` is the owner of the directory.
-    fn problem(&self, root: u32) -> Option<String> {
+    /// Why the daemon ignores the whole file. `root` is the owner of the directory.
+    fn problem(&self, daemon: Daemon, root: u32) -> Option<String> {
         let metadata = self.metadata.as_ref()?;
-        let why = if !cron_reads(&self.name) {
-            "its name has more than letters, digits, - and _".into()
-        } else if metadata.mode() & 0o022 != 0 {
-            "group or others may write it".into()
+        let of_name = daemon.name_problem(&self.name);
+        let why = if let Some(why) = of_name.or(daemon.mode_problem(metadata.mode())) {
+            why.to_owned()
         } else if metadata.uid() != root {
             "root does not own it".into()
-        } else if let Some(job) = self
-            .text
-            .jobs
-            .iter()
-            .find(|job| job.enabled && is_unknown(&job.spec.user))
-        {
-            format!("there is no user {}", job.spec.user)
+        } else if daemon == Daemon::Cronie {
+            return None;
+        } else if let Some(why) = self.text.jobs.iter().find_map(user_problem) {
+            why
         } else {
             self.text.problem.clone()?
         };
         Some(format!("cron ignores the file {}: {why}", self.name))
     }
+
+    /// Why the daemon skips this line, even if it reads the rest of the file.
+    fn line_problem(&self, job: &Job) -> Option<String> {
+        let is_cut = self.text.is_unterminated(job);
+        let why = user_problem(job).or(is_cut.then(|| "it has no final newline".to_owned()))?;
+        Some(format!(
+            "cron ignores the job's line in {}: {why}",
+            self.name
+        ))
+    }
+}
+
+fn user_problem(job: &Job) -> Option<String> {
+    (job.enabled && is_unknown(&job.spec.user))
+        .then(|| format!("there is no user {}", job.spec.user))
 }
 
 impl Crontab {
@@ -126,13 +139,13 @@ impl Crontab {
                 metadata: Some(metadata),
             });
         }
-        files.sort_by_cached_key(|file| (!cron_reads(&file.name), file.name.clone()));
+        files.sort_by_cached_key(|file| (!self.flavour.reads(&file.name), file.name.clone()));
         Ok(files)
     }
 
     /// Tells a file that was renamed from an old backup.
     fn is_latest(&self, job: &Job) -> bool {
-        cron_reads(&job.name)
+        is_plain(&job.name)
             && job
                 .marker
                 .as_ref()
@@ -144,8 +157,8 @@ impl Crontab {
         let mut found = BTreeMap::<String, ProviderJob>::new();
         for file in self.files()? {
             let (is_read, problem) = (
-                cron_reads(&file.name),
-                std::cell::LazyCell::new(|| file.problem(root)),
+                self.flavour.reads(&file.name),
+                std::cell::LazyCell::new(|| file.problem(self.flavour, root)),
             );
             for job in file
                 .text
@@ -164,7 +177,7 @@ impl Crontab {
                         owner: marker.map(|marker| marker.owner.clone()),
                         fence: marker.map(|marker| marker.fence),
                         changed_at: marker.map(|marker| marker.at),
-                        problem: problem.clone(),
+                        problem: problem.clone().or_else(|| file.line_problem(job)),
                         ..ProviderJob::default()
                     };
                     found.insert(job.name.clone(), seen);
@@ -194,12 +207,16 @@ impl Crontab {
                 ));
             }
         }
+        // An edit adds the final newline, which would start the job in the last line.
+        let mut cut_off = file.text.jobs.iter();
+        let cut_off = cut_off.find(|job| job.name != call.name && file.text.is_unterminated(job));
         if let Some(problem) = file
-            .problem(root)
+            .problem(self.flavour, root)
+            .or_else(|| file.line_problem(cut_off?))
             .filter(|_| file.text.has_others(&call.name))
         {
             return Err(format!(
-                "{problem}; it holds other jobs too, so mend it by hand"
+                "{problem}; the file holds other jobs too, so fix it by hand"
             ));
         }
         if self.directory.join(&file.name).is_symlink()
@@ -236,7 +253,7 @@ impl Crontab {
 
     fn change(&self, call: &Mutation, deadline: Instant) -> io::Result<SendResult> {
         let rejected = |why: &str| Ok(sent(SendOutcome::Rejected, why));
-        if !cron_reads(&call.name) {
+        if !is_plain(&call.name) {
             return rejected("external_name may have only letters, digits, - and _");
         }
         let root = fs::metadata(&self.directory)?.uid();
@@ -251,7 +268,7 @@ impl Crontab {
             ));
         }
         let files = self.files()?;
-        let read = files.iter().filter(|file| cron_reads(&file.name));
+        let read = files.iter().filter(|file| self.flavour.reads(&file.name));
         let mut homes = read.flat_map(|file| {
             file.text
                 .jobs
@@ -366,12 +383,19 @@ impl Adapter for Crontab {
         "crontab/1"
     }
 
-    fn read<'a>(
-        &'a self,
-        name: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<ProviderJob>, String>> {
+    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>> {
         let name = name.map(str::to_owned);
-        Box::pin(self.blocking(move |this| this.jobs(name.as_deref())))
+        // Cron keeps no run history.
+        let full = |job| Extended::new(job, ProviderJobAdded::default());
+        Box::pin(
+            self.blocking(move |this| {
+                Ok(this.jobs(name.as_deref())?.into_iter().map(full).collect())
+            }),
+        )
+    }
+
+    fn watched(&self) -> Option<&Path> {
+        self.watch.then_some(self.directory.as_path())
     }
 
     fn write<'a>(&'a self, call: &'a Mutation, deadline: Instant) -> BoxFuture<'a, SendResult> {

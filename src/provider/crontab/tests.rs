@@ -19,6 +19,8 @@ impl Host {
         let cron = Crontab {
             directory: dir.path().into(),
             users: None,
+            flavour: Daemon::Debian,
+            watch: false,
         };
         let host = Self {
             _dir: dir,
@@ -169,4 +171,49 @@ fn a_copy_is_a_duplicate_and_an_unfinished_file_is_nothing() {
     assert!(modified(&host) > before.1 && !host.text("a").contains("first"));
     host.store("b", &host.text("a"), 0o644);
     assert_eq!(host.job("mine").unwrap().duplicate, Some(true));
+}
+
+#[test]
+fn cronie_reads_other_files_than_debians_cron_and_skips_only_bad_lines() {
+    // `None`: not listed. Otherwise whether the job runs.
+    for (file, tail, mode, debian, cronie) in [
+        ("backup.cron", "", 0o644, None, Some(true)),
+        ("backup.rpmsave", "", 0o644, None, None),
+        ("backup~", "", 0o644, None, None),
+        ("b", "", 0o755, Some(true), Some(false)),
+        ("b", "", 0o664, Some(false), Some(false)),
+        (
+            "b",
+            "@daily no-such-user x\n",
+            0o644,
+            Some(false),
+            Some(true),
+        ),
+        ("b", "oops\n", 0o644, Some(false), Some(true)),
+        ("b", "@daily root x", 0o644, Some(false), Some(true)),
+    ] {
+        for (flavour, runs) in [(Daemon::Debian, debian), (Daemon::Cronie, cronie)] {
+            let mut host = Host::new();
+            host.cron.flavour = flavour;
+            host.store(file, &format!("@daily root mine\n{tail}"), mode);
+            let job = host.job("mine");
+            assert!(job.iter().all(|job| is_plain(&job.name)));
+            let found = job.map(|job| job.problem.is_none());
+            assert_eq!(found, runs, "{flavour:?} {file} {tail:?} {mode:o}");
+            assert!(host.job("\"x\"").is_none_or(|job| job.problem.is_some()));
+        }
+    }
+}
+
+#[test]
+fn under_cronie_a_renamed_file_is_edited_and_not_written_again() {
+    let mut host = Host::new();
+    host.cron.flavour = Daemon::Cronie;
+    host.put("one", spec(), true).unwrap();
+    let directory = host.cron.directory.clone();
+    fs::rename(directory.join("one"), directory.join("one.cron")).unwrap();
+    host.put("one", spec(), true).unwrap();
+    let job = host.job("mine").unwrap();
+    assert_eq!((job.problem, job.duplicate), (None, None));
+    assert!(!directory.join("one").exists());
 }

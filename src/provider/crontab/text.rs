@@ -113,7 +113,9 @@ impl Text {
                 let hash = xxh3_64(
                     format!("{file} {} {} {}", spec.cron, spec.user, spec.command).as_bytes(),
                 );
-                format!("{file:.50}-{:08x}", hash >> 32)
+                // cronie reads files whose names are not valid names of jobs.
+                let stem = file.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
+                format!("{stem:.50}-{:08x}", hash >> 32)
             };
             let name = marker
                 .as_ref()
@@ -145,6 +147,13 @@ impl Text {
             .iter()
             .filter(move |job| job.name != name)
             .map(|job| (&job.spec, job.enabled))
+    }
+
+    /// Whether the job is the file's last line, and that line has no newline.
+    pub(super) fn is_unterminated(&self, job: &Job) -> bool {
+        job.marker.is_none()
+            && !self.whole.ends_with('\n')
+            && *job.lines.end() == self.whole.matches('\n').count()
     }
 
     pub(super) fn has_others(&self, name: &str) -> bool {

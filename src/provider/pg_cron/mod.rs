@@ -16,13 +16,15 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::{Adapter, JOBS_MAX, sent};
-use punctual_wire::{Mutation, ProviderJob, SendOutcome, SendResult};
+use punctual_wire::{FullJob, Mutation, SendOutcome, SendResult};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PgCron {
     connection: String,
     psql: Option<PathBuf>,
+    /// Whether `cron.job_run_details` is evidence of runs; the default is yes.
+    run_history: Option<bool>,
     #[serde(skip)]
     has_table: OnceCell<()>,
 }
@@ -91,10 +93,7 @@ impl Adapter for PgCron {
         "pg_cron/1"
     }
 
-    fn read<'a>(
-        &'a self,
-        name: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<ProviderJob>, String>> {
+    fn read<'a>(&'a self, name: Option<&'a str>) -> BoxFuture<'a, Result<Vec<FullJob>, String>> {
         Box::pin(async move {
             let create = || async {
                 self.query(include_str!("table.sql"), &Value::Null)
@@ -105,7 +104,7 @@ impl Adapter for PgCron {
             let rows = self
                 .query(
                     include_str!("read.sql"),
-                    &json!({"name": name, "limit": JOBS_MAX + 1}),
+                    &json!({"name": name, "limit": JOBS_MAX + 1, "runs": self.run_history != Some(false)}),
                 )
                 .await?;
             serde_json::from_slice(&rows)
