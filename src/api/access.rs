@@ -243,6 +243,7 @@ fn actor_of(token: &Token) -> Actor {
         rest.is_some_and(|rest| rest.starts_with('.'))
     };
     Actor::Named(match &token.spec.parent {
+        Some(parent) if parent.is_identity() => parent.to_string(),
         Some(parent) if !is_derived(parent) => format!("{parent}/{name}"),
         _ => name.to_owned(),
     })

@@ -33,6 +33,7 @@ pub mod http_jobs;
 pub mod idempotency;
 pub mod issues;
 pub mod locks;
+mod members;
 pub mod metrics;
 mod offload;
 pub mod openapi;
@@ -136,6 +137,10 @@ pub struct Api {
     threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn Pages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
+    sso: OnceLock<punctual_oidc::Sso>,
+    /// Has one more reference for each request that is changing members.
+    member_changes: Arc<()>,
+    expects_backups: AtomicBool,
     stopping: AtomicBool,
     stop_told: Notify,
 }
@@ -168,6 +173,9 @@ impl Api {
             threads: Arc::new(Semaphore::new(offload::THREADS)),
             pages: OnceLock::new(),
             http_worker: OnceLock::new(),
+            sso: OnceLock::new(),
+            member_changes: Arc::default(),
+            expects_backups: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             stop_told: Notify::new(),
         })

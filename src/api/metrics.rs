@@ -61,6 +61,12 @@ punctual_leader::metrics! {
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
             "Time until the first of this node's certificates expires. Negative after expiry, and absent without TLS."
             => "Page below 1,209,600 (two weeks). Replace the certificate file; no restart is needed.";
+        BackupAge: Gauge "backup_age_seconds" Seconds []
+            "Age of the last good scheduled backup. Absent without `backup.schedule`, and before the first backup."
+            => "Page if it is longer than the schedule's interval plus the time that a backup takes. `punctual status` shows the cause.";
+        BackupFailing: Gauge "backup_failing" Count []
+            "1 if the latest scheduled backup failed."
+            => "Check it if it stays 1. The leader retries every 5 minutes, and `punctual status` shows the error.";
         LogBytes: Gauge "raft_log_bytes" Bytes []
             "Size of this node's log."
             => "It should level off near `snapshot.log_bytes` plus `snapshot.log_tail_bytes`. If it keeps growing, snapshots are failing; check the node's log.";

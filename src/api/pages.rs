@@ -31,8 +31,11 @@ impl Visit {
     /// Of a request and the head that it came with.
     pub(crate) fn new(request: Request, head: &Parts) -> Self {
         let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
+        // Over HTTP/2, browsers send each cookie in a header of its own.
+        let cookies = head.headers.get_all("cookie").iter();
+        let cookies: Vec<&str> = cookies.filter_map(|value| value.to_str().ok()).collect();
         Self {
-            cookies: text("cookie").unwrap_or_default().to_owned(),
+            cookies: cookies.join("; "),
             has_origin: text("origin").is_some(),
             is_refresh: text("sec-fetch-dest") == Some("empty"),
             request,
@@ -53,5 +56,19 @@ impl Api {
     /// What answers at `path`, if it is a page.
     pub(crate) fn pages_at(&self, path: &str) -> Option<&Arc<dyn Pages>> {
         self.pages.get().filter(|pages| pages.has(path))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cookies_from_several_headers_are_joined() {
+        let request = axum::http::Request::builder()
+            .header("cookie", "a=1")
+            .header("cookie", "b=2");
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        assert_eq!(Visit::new(Request::default(), &head).cookies, "a=1; b=2");
     }
 }

@@ -114,6 +114,7 @@ codes! {
     MembershipRefused: "membership_refused", 409, false, "The membership change is not possible in this cluster.";
     UpgradeUnfinished: "upgrade_unfinished", 409, true,
         "The request uses a feature that is available only after all nodes are upgraded.";
+    SsoNotConfigured: "sso_not_configured", 409, false, "Single sign-on is not configured.";
     ClockNotManual: "clock_not_manual", 409, false, "This node was not started with a manual clock.";
     EventsGone: "events_gone", 410, false, "The change feed cannot resume from this position without a gap.";
     RevisionMismatch: "revision_mismatch", 412, false, "The object's revision does not match the expected one.";
@@ -134,6 +135,7 @@ codes! {
     IndexNotReached: "index_not_reached", 503, true, "This node did not catch up to the requested log index in time.";
     OutcomeUnknown: "outcome_unknown", 503, true,
         "The request may or may not have taken effect; retry it with the same idempotency key.";
+    IssuerUnavailable: "issuer_unavailable", 503, true, "The identity provider cannot be reached or used.";
     Stopping: "stopping", 503, true, "The node is stopping.";
     DiskReserve: "disk_reserve", 507, true,
         "The leader's disk is nearly full. New work is rejected; existing work can still finish.";

@@ -52,6 +52,7 @@ mod providers;
 mod reach;
 mod schedules;
 mod search;
+mod sso;
 mod system;
 mod tenant_deletion;
 mod throttles;

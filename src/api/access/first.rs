@@ -71,7 +71,9 @@ impl Api {
         let resident = self.replica.resident();
         let mut tokens = resident.tokens.values();
         tokens.any(|row| {
-            row.holds(now) && row.spec.parent.is_none() && row.spec.roles.contains(&Role::Admin)
+            // Single sign-on depends on the issuer, so it does not replace an admin token.
+            let is_standing = row.spec.parent.is_none() && !row.id.is_identity();
+            row.holds(now) && is_standing && row.spec.roles.contains(&Role::Admin)
         })
     }
 

@@ -118,7 +118,7 @@ impl Api {
         }
     }
 
-    pub(super) fn note_denial(&self, route: &Route, actor: &Actor, code: Code) {
+    pub(crate) fn note_denial(&self, route: &Route, actor: &Actor, code: Code) {
         self.access.denied.fetch_add(1, Ordering::Relaxed);
         let name = match actor {
             Actor::Named(name) => name.clone(),

@@ -24,6 +24,7 @@ pub const OBJECTS: &[&str] = &[
     "key",
     "kind",
     "cluster",
+    "member",
     "settings",
     "token",
     "access",

@@ -36,7 +36,7 @@ pub fn routes() -> Vec<Route> {
                 "object",
                 "string",
                 "Object types, separated by commas: `schedule`, `execution`, `operation`, `lease`, `queue`, `tenant`, `key`, \
-                 `kind`, `cluster`, `plan`, `resource`, `step`, `move`, `policy`, `settings`, `token`, `access` (denied \
+                 `kind`, `cluster`, `member`, `plan`, `resource`, `step`, `move`, `policy`, `settings`, `token`, `access` (denied \
                  requests).",
             )
             .param("id", "string", "Only objects of this name.")

@@ -278,9 +278,12 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if call.rehearsal.is_some() {
         return would_add(&api, body.node, address, body.voter);
     }
+    let change = api.change_members(&call).await;
     api.consensus.add_learner(body.node, address).await?;
+    change.record().await;
     if body.voter.unwrap_or(defaults::VOTER) {
         promote(&api, body.node).await?;
+        change.record().await;
     }
     let status = api.consensus.status();
     let member = members(&api, &status)
@@ -343,13 +346,29 @@ async fn promote(api: &Api, node: u64) -> Result<(), Error> {
     }
 }
 
+/// Whether `node` is this node, and most of the other voters are responding, so that its removal will be accepted.
+fn is_leader_that_can_leave(api: &Api, node: u64) -> bool {
+    let status = api.consensus.status();
+    let mut others = members(api, &status);
+    others.retain(|member| member.voter && member.node != node);
+    let responding = others
+        .iter()
+        .filter(|member| member.clock_ahead_ms.is_some());
+    node == status.id && responding.count() * 2 > others.len()
+}
+
 async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let text = call.part("node");
     let node: u64 = text
         .parse()
         .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a valid node id")))?;
     if call.rehearsal.is_none() {
+        let change = api.change_members(&call).await;
+        if is_leader_that_can_leave(&api, node) {
+            change.record_removal_of(node).await;
+        }
         api.consensus.remove(node).await?;
+        change.record().await;
     } else if api.consensus.status().members.voters.keys().eq([&node]) {
         return Err(MembershipError::Refused("the last voter cannot be removed".into()).into());
     }

@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod backup;
+mod backup_status;
 mod brakes;
 pub(crate) mod calendars;
 pub mod cluster;
@@ -22,6 +23,7 @@ mod providers;
 pub mod queues;
 mod resources;
 pub mod schedules;
+pub(crate) mod sso;
 pub mod system;
 mod tenant_deletion;
 pub mod tenants;
@@ -69,9 +71,11 @@ pub fn all() -> Vec<Route> {
     rows.extend(audit::routes());
     rows.extend(feed::routes());
     rows.extend(tokens::routes());
+    rows.extend(sso::routes());
     rows.push(overview::route());
     rows.extend(cluster::routes());
     rows.extend(backup::routes());
+    rows.push(backup_status::route());
     rows.extend(system::routes());
     rows.into_iter().map(plans::with_force).collect()
 }

@@ -171,6 +171,9 @@ impl Look<'_> {
                 "No other node confirms the leader's wall clock, so the cluster is not following it".to_owned(),
             );
         }
+        if let Some(error) = self.api.backup_status().error {
+            add("backup", format!("The scheduled backup failed {error}"));
+        }
         let status = self.api.consensus.status();
         let reserve = self.api.config.disk_reserve;
         if let Some(free) = (self.api.free_bytes)()

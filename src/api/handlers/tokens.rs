@@ -59,7 +59,7 @@ pub fn routes() -> Vec<Route> {
             "Replaces a token's secret. The old secret, and the tokens minted with it, expire after `keep_old`.",
         ))
         .may_take::<wire::RotateToken>()
-        .refuses(none),
+        .refuses(&[Code::TokenNotFound, Code::Forbidden]),
         row("GET", "/v1/tokens", "listTokens", handler!(list), "Lists tokens by name.")
             .needs(Right::Administer)
             .reads()
@@ -175,6 +175,10 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: wire::CreateToken = call.body_or_default()?;
     let parent = own_token(&call)?;
+    if parent.id.is_identity() {
+        let detail = "a session from single sign-on cannot mint tokens; use the session itself, or ask an admin for a token";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
     if parent.spec.parent.is_some() {
         let detail = "a derived token cannot mint tokens; use its parent token";
         return Err(Error::new(Code::Forbidden, detail));
@@ -209,7 +213,7 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 /// Keeps minting from a token and its rotation apart, so that a rotation sees every token that the old secret minted.
-async fn hold_children(api: &Api, parent: &TokenId) -> Held {
+pub(super) async fn hold_children(api: &Api, parent: &TokenId) -> Held {
     api.locks.hold(format!("children {parent}")).await
 }
 
@@ -242,6 +246,10 @@ async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let keep = issues.span(&root.key("keep_old"), keep, &limits::TOKEN_OVERLAP_MS);
     issues.finish()?;
     let id = find(&api, &call, call.part("token"))?.id;
+    if id.is_identity() {
+        let detail = "a token from single sign-on cannot be rotated; revoke it, and let its holder sign in again";
+        return Err(Error::new(Code::Forbidden, detail));
+    }
     let _no_minting = hold_children(&api, &id).await;
     let now = api.leader.now();
     let row = find(&api, &call, id.as_str())?;
@@ -288,7 +296,7 @@ async fn end_children(
 }
 
 /// Draws a secret, stores its hash, and tells it.
-async fn write(
+pub(super) async fn write(
     api: &Arc<Api>,
     call: &Call,
     token: TokenId,

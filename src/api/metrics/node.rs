@@ -36,6 +36,14 @@ impl Api {
     pub(crate) fn metrics_text(&self) -> Result<String, Error> {
         let mut all = self.metrics.list();
         all.push(NodeMetric::Denied.figure(&[], Value::Whole(self.access.denied())));
+        let backup = self.backup_status();
+        let is_failing = backup.error.is_some();
+        all.push(NodeMetric::BackupFailing.figure(&[], Value::Whole(is_failing.into())));
+        all.extend(
+            backup
+                .age_ms
+                .map(|ms| NodeMetric::BackupAge.figure(&[], Value::seconds(ms))),
+        );
         all.extend(self.leader.figures());
         self.raft_figures(&mut all);
         self.clock_figures(&mut all);

@@ -220,6 +220,8 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
     let may_change = |route: &&Route| {
         route.method != "GET"
             && route.right() != Right::Read
+            // These need an identity provider: see `tests/sso`.
+            && !route.pattern.starts_with("/v1/sso")
             && route.id != "testPolicy"
             // These need a provider: see `providers`.
 && !["reportStep", "reportScan", "steerResource", "acceptDrift"].contains(&route.id)

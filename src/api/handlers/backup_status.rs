@@ -1,0 +1,64 @@
+//! The result of scheduled backups, for the endpoint, the overview and metrics.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::Api;
+use crate::call::Call;
+use crate::problem::Error;
+use crate::reply::Reply;
+use crate::routes::{Route, handler};
+use punctual_wire::BackupStatus;
+
+pub(super) fn route() -> Route {
+    Route::new(
+        "GET",
+        "/v1/cluster/backup/status",
+        "getBackupStatus",
+        handler!(get),
+    )
+    .says(
+        "cluster",
+        "Shows the last good scheduled backup, and why the latest attempt failed.",
+    )
+    .reads()
+    .narrows()
+    .gives::<BackupStatus>(
+        200,
+        "The status. It is empty for a token that is limited to some tenants or queues.",
+    )
+}
+
+async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    match call.rights.is_whole() {
+        true => Reply::json(200, &api.backup_status()),
+        false => Reply::json(200, &BackupStatus::default()),
+    }
+}
+
+impl Api {
+    /// Says that this node has a backup schedule. Without one, old results are not shown and raise no alerts.
+    pub fn expect_backups(&self) {
+        self.expects_backups.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn backup_status(&self) -> BackupStatus {
+        let mut status = BackupStatus::default();
+        status.scheduled = self.expects_backups.load(Ordering::Relaxed);
+        if !status.scheduled {
+            return status;
+        }
+        let now = self.leader.now();
+        let state = self.replica.resident();
+        if let Some(last) = &state.cluster.last_backup {
+            status.succeeded_at = Some(last.started_at.into());
+            status.age_ms = Some(now.since(last.started_at).0);
+            status.node = Some(last.node);
+            status.name = Some(last.name.clone());
+        }
+        let failed = state.cluster.failed_backup.as_ref();
+        status.error =
+            failed.and_then(|it| Some(format!("on node {}: {}", it.node, it.error.as_ref()?)));
+        status
+    }
+}
