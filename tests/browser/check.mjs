@@ -5,6 +5,8 @@ import { execFileSync } from 'node:child_process';
 import { createServer } from 'node:http';
 import { readFileSync } from 'node:fs';
 import { chromium } from 'playwright-core';
+import { dailyWork } from './daily.mjs';
+import { startIncident } from './incident.mjs';
 import { plansAndDrift } from './plans.mjs';
 import { tenants } from './tenants.mjs';
 
@@ -37,16 +39,17 @@ const pages = {
   'dead-letter-group': `/t/default/dead-letters/${group}`, queues: '/queues', queue: '/queues/reports', operations: '/operations', tenants: '/tenants',
   forecast: '/forecast', workers: '/workers', cluster: '/cluster', audit: '/audit',
   edit: '/do/patchSchedule?tenant=default&schedule=billing.close', pause: '/do/pauseQueue?queue=reports', none: '/queues/none/at/all',
-  busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
+  search: '/find?contains=report', busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
 };
 
 // Every page: no complaint of the browser or of axe, nothing wider than the screen, small.
-async function looksRight(name, options) {
-  const page = await visitor(options);
+// `rules` names the rules of axe that can give another result than in a view that is checked with all of them.
+async function looksRight(name, options, { rules, token, paths = pages } = {}) {
+  const page = await visitor(options, token);
   const complaints = [];
   page.on('pageerror', error => complaints.push(String(error)));
   page.on('console', line => line.type() === 'error' && !line.text().includes('404') && complaints.push(line.text()));
-  for (const [title, path] of Object.entries(pages)) {
+  for (const [title, path] of Object.entries(paths)) {
     const answer = await page.goto(base + path);
     const size = (await answer.body()).length;
     if (title === 'api') await page.locator('.curl').waitFor();
@@ -57,7 +60,7 @@ async function looksRight(name, options) {
     assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} ${title} is too wide`);
     // The policy of the pages lets no script in but theirs; the debugger's own way is not held to it.
     await page.evaluate(axe);
-    const { violations } = await page.evaluate(() => globalThis.axe.run({ exclude: ['#types > :nth-child(n+5)'] }));
+    const { violations } = await page.evaluate(runOnly => globalThis.axe.run({ exclude: ['#types > :nth-child(n+5)'] }, { runOnly, resultTypes: ['violations'] }), rules);
     const told = violations.map(v => `${v.id}: ${v.nodes.map(n => n.html + ' ' + n.failureSummary).join('\n')}`);
     complaints.push(...told.map(text => `${title}: ${text}`));
     if (pictures) await page.screenshot({ path: `${pictures}/${title}.${name}.png` });
@@ -125,7 +128,7 @@ for (const how of ['by mouse', 'without scripts', 'by keyboard']) {
     punctual('operation', 'abort', operation.split('/').pop());
   });
   await isDoneIn(2, 'why an execution waits', '/t/default/executions?state=ready&queue=reports', how, async (page, click) => {
-    await click('link', /^0/);
+    await click('link', 'reports.rebuild');
     await says(page, 'o worker has asked for work');
   });
   await isDoneIn(3, 'pause a schedule, and say why', '/t/default/schedules/crm.pull', how, async (page, click) => {
@@ -223,18 +226,27 @@ await Promise.all([context.close(), viewer.context().close()]);
 Object.assign(pages, await plansAndDrift({ base, headers, api, punctual, visitor, says, press }));
 Object.assign(pages, await tenants({ punctual, visitor, says, press, pictures }));
 
+const token = punctual('token', 'create', 'on-call', '--role', 'operator', '--role', 'producer', '--for-tenant', 'billing', '--payloads');
+await dailyWork({ base, visitor, says, press, token });
+const incident = await startIncident({ api, punctual, nodes, node, visitor, says, press, token });
+pages.running = incident.path;
+
 await looksRight('light', { viewport: { width: 1280, height: 800 } });
-await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' });
+await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' }, { rules: ['color-contrast', 'link-in-text-block'] });
 await looksRight('phone', { viewport: { width: 360, height: 740 } });
-await looksRight('zoomed', { viewport: { width: 640, height: 400 }, deviceScaleFactor: 2 });
+await looksRight('zoomed', { viewport: { width: 640, height: 400 }, deviceScaleFactor: 2 }, { rules: ['scrollable-region-focusable'] });
+await looksRight('team', { viewport: { width: 1280, height: 800 } }, { token, paths: {
+  overview: '/', schedules: '/schedules', schedule: '/t/billing/schedules/invoice-customer-42', executions: '/executions', running: incident.path,
+  'dead-letters': '/dead-letters', queues: '/queues', workers: '/workers', forecast: '/forecast', audit: '/audit' } });
 console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %, were looked at`);
 
-// The leader and another node die: the page that is open on the third says so, and recovers by itself.
-const leader = (await api('/v1/cluster')).leader;
-const [left, other] = [1, 2, 3].filter(number => number !== leader);
+// The leader dies, and then its successor: the page that is open on the third node says so, and recovers by itself.
 const watching = await visitor();
-await watching.goto(node(left));
-for (const number of [other, leader]) nodes('stop', String(number), '--signal', 'KILL');
+await watching.goto('about:blank');
+const leader = await incident.finish();
+const other = (await (await fetch(`${node(leader % 3 + 1)}/v1/cluster`, { headers })).json()).leader;
+await watching.goto(node([1, 2, 3].find(number => number !== leader && number !== other)));
+nodes('stop', String(other), '--signal', 'KILL');
 await says(watching, 'The cluster has no leader');
 nodes('start', String(other));
 await watching.getByText('The cluster has no leader').waitFor({ state: 'detached' });

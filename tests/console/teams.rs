@@ -213,6 +213,7 @@ fn the_schedule_form_marks_every_invalid_field_and_replaces_labels_and_headers()
         ("/rule/cron", "@yearly"),
         ("/http/url", "https://example.com/"),
         ("/http/method", "PUT"),
+        ("/http/expect", "200, 404"),
         ("/http/headers", "x-a: 1\r\nx-b: http://b"),
     ];
     assert_eq!(admin.post(form, &fields).status, 303);
@@ -223,4 +224,58 @@ fn the_schedule_form_marks_every_invalid_field_and_replaces_labels_and_headers()
     assert_eq!(schedule["labels"], json!({"customer": "43"}));
     assert_eq!(schedule["http"]["headers"], json!({"x-b": "2"}));
     assert_eq!(schedule["http"]["method"], "PUT");
+    assert_eq!(schedule["http"]["expect"], json!([200, 404]));
+    let form = "/do/patchSchedule?tenant=billing&schedule=ping";
+    admin.shows(form, &["value=\"200, 404\""], &[]);
+}
+
+#[test]
+fn a_selection_across_tenants_does_only_the_steps_that_were_confirmed() {
+    let teams = Teams::start();
+    let admin = &teams.admin;
+    teams.submit("billing", "run-a", "42");
+    teams.submit("default", "run-b", "42");
+    admin.shows("/find?q=CHARG", &["run-a", "run-b"], &["db-backup"]);
+    admin.shows("/?tenant=billing", &["backup-ledger"], &["db-backup"]);
+    let selected = [
+        ("item", "billing/run-a"),
+        ("item", "default/run-b"),
+        ("item", "default/gone"),
+    ];
+    let plan = admin.post(
+        "/do/selected",
+        &[selected.as_slice(), &[("verb", "Cancel")]].concat(),
+    );
+    assert!(plan.body.contains("Cancel 2 executions"), "{}", plan.body);
+    admin.shows("/executions?state=ready", &["run-a", "run-b"], &[]);
+
+    let confirm = |item: &str| {
+        let fields = [
+            ("idempotency-key", "k"),
+            ("item", item),
+            ("reason", "a duplicate"),
+        ];
+        admin.post("/do/selected", &fields).body
+    };
+    assert!(confirm(&plan.hidden("item")).contains("Done for 1 of 1"));
+    admin.shows("/executions?state=cancelled", &["run-a"], &["run-b"]);
+    admin.shows(
+        "/t/billing/executions/run-a",
+        &["a duplicate", "Run again"],
+        &[],
+    );
+    // It finished after the plan to start it was shown.
+    assert!(confirm("start/billing/run-a").contains("Done for 0 of 1"));
+    // A second click creates no second execution.
+    for _ in 0..2 {
+        let page = confirm("rerun/billing/run-a");
+        assert!(page.contains("Started again as"), "{page}");
+    }
+    let open = teams.api(
+        "GET",
+        "tenants/billing/executions?state=ready",
+        &Value::Null,
+    );
+    assert_eq!(open["items"].as_array().map(Vec::len), Some(1));
+    assert_eq!(open["items"][0]["replay_of"], "run-a");
 }
