@@ -22,6 +22,7 @@ pub mod record;
 pub mod rt;
 pub mod rule;
 pub mod system;
+pub mod terminal;
 pub mod text;
 pub mod time;
 pub mod vocabulary;

@@ -201,6 +201,11 @@ bounds! {
     FLAPS: 0 ..= 3 "items", "Automatic repairs of a resource within an hour; then it is quarantined.";
     OPERATION_RATE: 1 ..= 10_000 "items", "Items that an operation processes per second.";
     DEAD_LETTERS_KEPT: 1 ..= 100_000 "items", "Dead letter limit of a queue, for each tenant.";
+    LOG_BYTES: 0 ..= 67_108_864 "bytes", "Log limit of a queue, for each attempt.";
+    LOG_PAGE_BYTES: 0 ..= 262_144 "bytes", "Approximate size of a page of a log.";
+    LOG_TENANT_RATE: 0 ..= 2_097_152 "bytes", "Log output that one tenant stores per second; less if it shares `log_cluster_rate` with others.";
+    LOG_CLUSTER_RATE: 0 ..= 4_194_304 "bytes", "Log output that the cluster stores per second.";
+    LOG_READERS: 0 ..= 256 "items", "Log streams, downloads and long polls that one node serves at a time.";
     RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation, a circuit breaker or resumed work ramps up to full speed.";
     AFTER: 0 ..= 100 "items", "Executions that one execution waits for.";
     DEPENDENTS: 0 ..= 32 "items", "Executions that wait for one execution.";
@@ -236,6 +241,7 @@ macro_rules! fields {
 // Which row a converter uses, for the OpenAPI document. A test sends a value beyond either end of each.
 fields! {
     AdvanceClock { by: CLOCK_ADVANCE_MS, }
+    AppendLogs { worker_id: WORKER_ID_CHARACTERS, logs: BATCH_ITEMS, }
     Approvers { count: APPROVALS, expires_after: PLAN_LIFE_MS, }
     Backfill { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
     Brake { max_failed: BRAKE_FAILED, window: BRAKE_WINDOW, probe_every: PROBE_EVERY_MS, ramp: RAMP_MS, }
@@ -274,6 +280,8 @@ fields! {
     Feed { retention: RETENTION_MS, }
     HttpCall { timeout: TIMEOUT_MS, }
     KeyLimits { max_leased: KEY_LEASED, }
+    LogItem { offset: LIMIT_VALUE, }
+    LogLimit { max_bytes: LOG_BYTES, }
     MisfirePolicy {
         threshold: MISFIRE_THRESHOLD_MS,
         catch_up_window: CATCH_UP_WINDOW_MS,

@@ -261,6 +261,8 @@ pub(super) struct Office {
     retention_resume: Option<Resume>,
     /// When the sweep of dead letters runs next, and the key at which its grouping continues.
     next_dead_letters: (Instant, Vec<u8>),
+    /// When the sweep of logs runs next, and where it continues.
+    next_logs: (Instant, crate::sweeps::logs::Cursors),
     sweeping: bool,
     next_pause_end: Option<Timestamp>,
     pace: Pace,
@@ -321,6 +323,7 @@ impl Office {
             next_retention: Millis::ZERO,
             retention_resume: None,
             next_dead_letters: (begin, Vec::new()),
+            next_logs: (begin, crate::sweeps::logs::Cursors::new()),
             sweeping: false,
             next_pause_end: Some(now),
             pace: Pace::new(),

@@ -8,6 +8,7 @@
 //!    to an absent row, which counts as absent too.
 
 pub mod dead_letters;
+pub mod logs;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -69,6 +70,8 @@ pub struct Swept {
     pub retention: bool,
     /// It was the sweep of dead letters, which goes on like this.
     pub dead_letters: Option<dead_letters::Next>,
+    /// It was the sweep of logs, which goes on after this pause.
+    pub logs: Option<(Millis, logs::Cursors)>,
 }
 
 /// Checks how far the watermarks may rise. `floors`: what memory allows, by level. Blocks on the disk.

@@ -66,6 +66,8 @@ pub struct Attempt {
     pub delay: Option<Millis>,
     /// The error was cut or left out for its size.
     pub truncated: bool,
+    /// Length of its log, dropped bytes included; 0: it has none.
+    pub log_bytes: u64,
 }
 
 /// A request to cancel.

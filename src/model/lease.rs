@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::execution::AttemptOutcome;
+use crate::log::LogState;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 
@@ -46,6 +47,8 @@ pub struct Lease {
     pub progress: Vec<u8>,
     /// Slots of its concurrency key that it takes; `None`: one.
     pub key_slots: Option<u32>,
+    /// Its log; `None` until the worker sends output.
+    pub log: Option<LogState>,
 }
 
 impl Lease {

@@ -27,6 +27,7 @@ pub mod execution;
 pub mod feed;
 pub mod history;
 pub mod lease;
+pub mod log;
 pub mod notice;
 pub mod operation;
 pub mod policy;

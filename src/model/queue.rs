@@ -73,6 +73,8 @@ pub struct Queue {
     pub dead_letters: Option<DeadLetterState>,
     /// The tenant whose work created it, and whose share of the cluster's queues it uses. `None`: an operator created it.
     pub created_by: Option<TenantNo>,
+    /// Bytes that each log keeps; `None`: the default. Outside `spec`, like the dead letter limit.
+    pub log_max_bytes: Option<u64>,
 }
 
 /// The dead letter limit of a queue, and how many dead letters the server removed from it.

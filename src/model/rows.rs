@@ -77,6 +77,8 @@ stored! {
     145, 1: crate::provider::Reconciliation;
     146, 1: crate::provider::ExternalName;
     147, 1: crate::provider::CallsInFlight;
+    240, 1: crate::log::LogChunk;
+    241, 1: crate::log::LogExpiry;
     530, 1: crate::history::DeadGroup;
 }
 

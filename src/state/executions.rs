@@ -246,6 +246,7 @@ pub(super) fn erase_final(
     if done.execution.chosen_id {
         context.delete(Family::Keys, keys::pointer(id, tenant));
     }
+    crate::logs::discard(context, &done.execution, (class, bucket))?;
     dead_groups::leave(context, done, (class, bucket))
 }
 

@@ -137,6 +137,7 @@ pub(super) fn conclude(
     );
     let key = keys::final_execution(class, bucket, execution.tenant, &execution.id);
     context.put(Family::History, key, &done)?;
+    crate::logs::expire_with(context, execution, (class, bucket))?;
     let_go_of_keys(context, execution, place)?;
     dependencies::tell(context, execution)?;
     Ok(Ended {

@@ -169,6 +169,7 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
         cancel_requested: false,
         progress: Vec::new(),
         key_slots: execution.template.key_slots,
+        log: None,
     }
 }
 

@@ -108,6 +108,11 @@ pub(super) fn end(
     let is_cut = end.truncated || end.error.len() > NOTE_MAX;
     // A field of level 2, see `punctual_base::record`.
     let is_marked = is_cut && context.state.cluster.level() >= 2;
+    if execution.attempts.len() >= ATTEMPTS_KEPT_MAX {
+        // The first one stays; the oldest of the others makes room.
+        let oldest = execution.attempts.remove(1);
+        crate::logs::discard_attempt(context, &execution, &oldest)?;
+    }
     record_attempt(context.now, &mut execution, &lease, &end, next, is_marked);
     context.effects.push(Effect::ForgetLease {
         tenant,
@@ -203,10 +208,6 @@ fn record_attempt(
     next: Next,
     truncated: bool,
 ) {
-    if execution.attempts.len() >= ATTEMPTS_KEPT_MAX {
-        // The first one stays; the oldest of the others makes room.
-        execution.attempts.remove(1);
-    }
     execution.attempts.push(Attempt {
         attempt: lease.attempt,
         fencing_token: lease.fencing_token,
@@ -221,6 +222,7 @@ fn record_attempt(
         },
         delay: next.delay(),
         truncated,
+        log_bytes: lease.log.map_or(0, |log| log.end),
     });
 }
 

@@ -27,6 +27,7 @@ pub mod feed;
 pub mod gates;
 pub mod held;
 pub mod history;
+pub mod logs;
 pub mod machine;
 pub mod quotas;
 pub mod reader;

@@ -179,6 +179,23 @@ impl<'a> Reader<'a> {
         Ok(found.map(|(_, _, done)| Found::Final(Box::new(done))))
     }
 
+    /// The last lines of an attempt's log (`None`: the latest attempt), as plain text. Empty if there is no such log.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`]; nothing is changed.
+    pub fn log_tail(
+        &self,
+        tenant: TenantNo,
+        id: &ExecutionId,
+        attempt: Option<u32>,
+        lines: usize,
+    ) -> Result<String, Fault> {
+        match self.execution(tenant, id)? {
+            Some(found) => crate::logs::read::last_lines(self.store, &found, attempt, lines),
+            None => Ok(String::new()),
+        }
+    }
+
     /// The open execution that holds a unique key, and the one that waits for it.
     ///
     /// # Errors

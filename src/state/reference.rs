@@ -18,6 +18,7 @@ mod firing;
 mod generate;
 mod golden;
 mod leases;
+mod logs;
 mod notices;
 mod observe;
 mod operations;
@@ -155,6 +156,7 @@ struct Model {
     control: control::Control,
     history: BTreeMap<Vec<u8>, Record>,
     trails: trails::Trails,
+    logs: logs::Logs,
     operations: BTreeMap<OperationId, Operation>,
     /// The one whose step is carried out.
     operation: Option<OperationId>,
@@ -187,6 +189,7 @@ impl Model {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: None,
+            log_max_bytes: None,
         };
         Self {
             now: Timestamp::EPOCH,
@@ -206,6 +209,7 @@ impl Model {
             control: control::Control::default(),
             history: BTreeMap::new(),
             trails: trails::Trails::default(),
+            logs: logs::Logs::default(),
             operations: BTreeMap::new(),
             operation: None,
             answers: BTreeMap::new(),
@@ -393,6 +397,7 @@ impl Model {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: by.map(TenantNo).filter(|_| self.cluster.level() > 2),
+            log_max_bytes: None,
         };
         self.queues.insert(no, row);
         no

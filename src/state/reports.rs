@@ -1,4 +1,4 @@
-//! What workers say of their leases: renew, complete, fail, release.
+//! What workers say of their leases: renew, log, complete, fail, release.
 //!
 //! Callers: [`crate::apply`]. Invariants:
 //! 1. A word counts only for the live lease of exactly this execution, attempt, token and worker,
@@ -35,7 +35,8 @@ impl Apply for ReportLeases {
     }
 
     fn reads(&self, rows: &mut Rows<'_>) {
-        for item in &self.items {
+        let is_log = |item: &&ReportItem| matches!(item.action, ReportAction::Log(_));
+        for item in self.items.iter().filter(|item| !is_log(item)) {
             let id = &item.lease.execution;
             for lease in rows.state.leases_on(id) {
                 rows.execution(lease.tenant, id);
@@ -103,6 +104,9 @@ fn judge(context: &mut Context<'_>, live: &Live, item: &ReportItem) -> Result<Re
     }
     if let ReportAction::Renew { duration, progress } = &item.action {
         return extend(context, &live.place, *duration, progress.as_deref());
+    }
+    if let ReportAction::Log(chunk) = &item.action {
+        return crate::logs::append(context, &live.place, chunk);
     }
     let (id, tenant) = &live.place;
     let execution = lease_end::leased_row(context, *tenant, id)?;
@@ -199,7 +203,9 @@ fn end_of(action: &ReportAction, fatal: &[String]) -> End {
             truncated: *truncated,
             ..End::plain(AttemptOutcome::Succeeded, 0)
         },
-        ReportAction::Renew { .. } => End::plain(AttemptOutcome::Released, 0),
+        ReportAction::Renew { .. } | ReportAction::Log(_) => {
+            End::plain(AttemptOutcome::Released, 0)
+        }
     }
 }
 

@@ -199,6 +199,7 @@ impl Resident {
                 rate_tat_ns: 0,
                 dead_letters: None,
                 created_by: None,
+                log_max_bytes: None,
             };
             self.insert_queue(QueueNo::DEFAULT, row);
         }

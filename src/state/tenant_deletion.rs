@@ -263,6 +263,7 @@ fn remove_history(
             if found.tag == keys::FINAL {
                 let done: FinalExecution = value::decode(&bytes)?;
                 dead_groups::leave(context, &done, (class, found.bucket))?;
+                crate::logs::discard(context, &done.execution, (class, found.bucket))?;
                 if done.execution.chosen_id {
                     context.delete(Family::Keys, keys::pointer(&done.execution.id, tenant));
                 }

@@ -16,6 +16,7 @@
 mod control;
 mod executions;
 mod index;
+mod logs;
 mod records;
 mod schedules;
 
@@ -96,6 +97,7 @@ pub fn verify(view: &dyn View) -> Result<Report, Fault> {
     check.lines()?;
     check.due_index()?;
     check.bodies()?;
+    check.logs()?;
     check.keys()?;
     check.history()?;
     check.audit_chain();
@@ -164,9 +166,19 @@ impl Check<'_> {
     fn each(
         &mut self,
         family: Family,
+        visit: impl FnMut(&mut Self, &[u8], &[u8]) -> Result<(), Fault>,
+    ) -> Result<(), Fault> {
+        self.each_with(family, &[], visit)
+    }
+
+    /// As [`Self::each`], for the keys that begin with `prefix`.
+    fn each_with(
+        &mut self,
+        family: Family,
+        prefix: &[u8],
         mut visit: impl FnMut(&mut Self, &[u8], &[u8]) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        let mut range = KeyRange::prefix(&[]);
+        let mut range = KeyRange::prefix(prefix);
         loop {
             let page = self.page(family, &range)?;
             let Some((last, _)) = page.last() else {

@@ -15,7 +15,7 @@ pub enum Family {
     Meta = 0,
     /// Hot records: schedules, open executions, live leases.
     Live = 1,
-    /// Payloads over the inline bound.
+    /// Payloads over the inline bound, and the logs of jobs.
     Body = 2,
     /// Ready lines and keyed (parked) lines.
     Lines = 3,

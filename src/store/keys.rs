@@ -6,9 +6,10 @@
 
 mod almanac;
 pub mod control;
+mod logs;
 mod trails;
 
-pub use {almanac::*, trails::*};
+pub use {almanac::*, logs::*, trails::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};

@@ -59,6 +59,7 @@ pub mod http_call;
 mod in_process;
 mod lease;
 pub mod limits;
+mod logs;
 mod notify;
 mod operation;
 mod overview;
@@ -111,6 +112,10 @@ pub use lease::{
     Claim, ClaimResult, CompleteItem, CompleteLeases, FailItem, FailLeases, Lease, LeaseRef,
     ReleaseItem, ReleaseLeases, RenewItem, RenewLeases, ReportAction, ReportItem, ReportLeases,
     ReportResult, ReportResults, ReportStatus, RevokeItem, RevokeLeases, RevokeResult, WorkerError,
+};
+pub use logs::{
+    AppendLogs, AppendLogsResult, ClaimResultAdded, LogEntry, LogItem, LogItemResult, LogLimit,
+    LogPage, ReportLogs,
 };
 pub use notify::Notify;
 pub use operation::{

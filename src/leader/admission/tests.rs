@@ -41,6 +41,7 @@ impl Bench {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: None,
+            log_max_bytes: None,
         };
         resident.insert_queue(Q, queue);
         for (no, weight) in (2_u32..).zip(weights) {

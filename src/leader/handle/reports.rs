@@ -61,7 +61,12 @@ fn chunked(items: Vec<ReportItem>) -> Vec<Vec<ReportItem>> {
 
 /// Leases that reports end: execution and token.
 pub(super) fn ended_by(items: &[ReportItem]) -> Vec<(ExecutionId, u64)> {
-    let ends = |item: &&ReportItem| !matches!(item.action, ReportAction::Renew { .. });
+    let ends = |item: &&ReportItem| {
+        !matches!(
+            item.action,
+            ReportAction::Renew { .. } | ReportAction::Log(_)
+        )
+    };
     let name = |item: &ReportItem| (item.lease.execution.clone(), item.lease.fencing_token);
     items.iter().filter(ends).map(name).collect()
 }
@@ -70,6 +75,7 @@ fn report_len(item: &ReportItem) -> usize {
     256 + match &item.action {
         ReportAction::Renew { progress, .. } => progress.as_ref().map_or(0, Vec::len),
         ReportAction::Complete { result, .. } => result.len(),
+        ReportAction::Log(chunk) => chunk.compressed.len(),
         ReportAction::Fail { error, .. } => error.len(),
         ReportAction::Release { reason, .. } => reason.as_ref().map_or(0, String::len),
     }

@@ -362,6 +362,9 @@ impl Office {
                 next.from,
             );
         }
+        if let Some((pause, cursors)) = swept.logs {
+            self.next_logs = (tokio::time::Instant::now() + pause.to_duration(), cursors);
+        }
         if swept.retention {
             let backlog = punctual_base::width::to_usize(swept.backlog.0);
             self.shared.board.set(LeaderMetric::PruningBacklog, backlog);

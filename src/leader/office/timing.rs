@@ -323,6 +323,13 @@ impl Office {
                 let from = self.next_dead_letters.1.clone();
                 self.job(move || sweeps::dead_letters::check(&replica, from).map(Message::Swept));
             }
+        } else if now >= self.next_logs.0 {
+            self.next_logs.0 = now + sweeps::logs::EVERY.to_duration();
+            if self.shared.level() >= 3 {
+                self.sweeping = true;
+                let cursors = std::mem::take(&mut self.next_logs.1);
+                self.job(move || sweeps::logs::check(&replica, cursors).map(Message::Swept));
+            }
         }
     }
 

@@ -43,6 +43,10 @@ pub enum AdminCommand {
     PutDeadLetterLimit(PutDeadLetterLimit),
     /// Counts, drops or groups dead letters.
     MaintainDeadLetters(MaintainDeadLetters),
+    /// Sets the log limit of a queue.
+    PutLogLimit(crate::log::PutLogLimit),
+    /// Deletes expired logs.
+    DeleteLogs(crate::log::DeleteLogs),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
     /// Lets parked work take the free slots of its key.

@@ -17,6 +17,7 @@ use crate::command::{Actor, Batch, Command, Envelope, Idempotency};
 use crate::command::{
     admin::*, control::*, executions::*, leases::*, operations::*, provider::*, schedules::*,
 };
+use crate::log::{DeleteLogs, PutLogLimit};
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::record::{self, Format};
@@ -223,6 +224,8 @@ macro_rules! commands {
             6, 1: Admin(AdminCommand::DeleteQueue(DeleteQueue));
             150, 1: Admin(AdminCommand::PutDeadLetterLimit(PutDeadLetterLimit));
             151, 1: Admin(AdminCommand::MaintainDeadLetters(MaintainDeadLetters));
+            240, 1: Admin(AdminCommand::PutLogLimit(PutLogLimit));
+            241, 1: Admin(AdminCommand::DeleteLogs(DeleteLogs));
             7, 1: Admin(AdminCommand::PutKey(PutKey));
             120, 1: Admin(AdminCommand::PromoteParked(PromoteParked));
             121, 1: Admin(AdminCommand::PutThrottle(PutThrottle));

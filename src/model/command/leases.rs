@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::log::LogChunk;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo, WorkerId};
 use punctual_base::time::Millis;
 
@@ -111,6 +112,8 @@ pub enum ReportAction {
         /// Uniform draw, for the release that counts as a failure.
         draw: u32,
     },
+    /// Output of the job. It does not renew the lease.
+    Log(LogChunk),
 }
 
 /// Ends the leases that log time has overtaken (effective deadline, attempt or total time-out, start confirmation);

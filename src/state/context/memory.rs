@@ -79,6 +79,7 @@ impl Context<'_> {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: by.filter(|_| self.state.cluster.level() >= 3),
+            log_max_bytes: None,
         };
         self.state.insert_queue(no, row);
         self.dirty.queues.insert(no);

@@ -47,6 +47,8 @@ impl Model {
             AdminCommand::PutFeed(c) => self.put_feed(c.retention),
             AdminCommand::PutQueue(c) => self.put_queue(c),
             AdminCommand::DeleteQueue(c) => self.delete_queue(&c.queue, c.expect),
+            AdminCommand::PutLogLimit(c) => self.put_log_limit(c),
+            AdminCommand::DeleteLogs(c) => Ok(self.delete_logs(c)),
             AdminCommand::PutDeadLetterLimit(c) => self.put_dead_letter_limit(c),
             AdminCommand::MaintainDeadLetters(c) => Ok(self.maintain_dead_letters(c)),
             AdminCommand::PutKey(c) => self.put_key(c),

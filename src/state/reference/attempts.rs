@@ -130,7 +130,7 @@ pub(super) fn repeat(
         ReportAction::Complete { .. } => AttemptOutcome::Succeeded,
         ReportAction::Fail { .. } => AttemptOutcome::Failed,
         ReportAction::Release { .. } => AttemptOutcome::Released,
-        ReportAction::Renew { .. } => return Some(lost(attempt.outcome)),
+        ReportAction::Renew { .. } | ReportAction::Log(_) => return Some(lost(attempt.outcome)),
     };
     if said != attempt.outcome {
         return Some(lost(attempt.outcome));

@@ -47,7 +47,7 @@ impl Model {
             if let Some(state) = state.filter(|state| state.max == Some(*max)) {
                 state.dropped += 1;
                 state.last_removed_at = Some(self.now);
-                self.history.remove(&key);
+                self.erase(&key);
                 self.chosen.remove(&(item.tenant.0, item.id.to_string()));
             }
         }

@@ -115,6 +115,7 @@ impl Model {
             let chosen = self.chosen.get_mut(name).expect("there");
             chosen.history = Some((class, bucket));
         }
+        self.logs.expire(&row, None, Some((class, bucket)));
         let mut done = FinalExecution {
             execution: row,
             reason,

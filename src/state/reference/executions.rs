@@ -547,7 +547,7 @@ impl Model {
         if command.dead_only && state != ExecutionState::DeadLettered {
             return Err(Refusal::NotDeadLettered { state });
         }
-        self.history.remove(&key);
+        self.erase(&key);
         if done.execution.chosen_id {
             self.chosen.remove(&name);
         }

@@ -19,6 +19,7 @@ mod clocks;
 pub(super) mod control;
 pub(super) mod dead_letters;
 pub(super) mod limits;
+pub(super) mod logs;
 mod operations;
 mod records;
 mod schedules;
@@ -124,6 +125,7 @@ fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
     match dice.below(24) {
         0 => Some(raise.into()),
         1 | 2 => Some(dead_letters::command(model, dice)),
+        20 | 21 if model.cluster.level() >= 3 => Some(logs::command(model, dice)),
         23 => Some(records::command(model, dice)),
         _ => None,
     }

@@ -33,6 +33,7 @@ use punctual_model::history::{
     AuditLink, AuditRecord, ChainPoint, ChosenId, DeadGroup, DeletedTenant, LedgerRow, UniqueHolder,
 };
 use punctual_model::lease::Lease;
+use punctual_model::log::{LogChunk, LogExpiry};
 use punctual_model::operation::Operation;
 use punctual_model::provider::{CallsInFlight, ExternalName, ProviderInstance, Reconciliation};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue};
@@ -107,7 +108,7 @@ macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
             Throttle
-            FeedState FeedRow ChainPoint AuditLink DeletedTenant
+            FeedState FeedRow LogChunk LogExpiry ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
             ChosenId UniqueHolder DeletedQueue Brake Token DeadGroup Operation)

@@ -133,6 +133,7 @@ impl Model {
             cancel_requested: false,
             progress: Vec::new(),
             key_slots: row.template.key_slots,
+            log: None,
         };
         self.granted.push(name.1.clone());
         self.event("execution.leased", &name);
@@ -277,6 +278,7 @@ impl Model {
             ReportAction::Renew { duration, progress } => {
                 return self.renew(&name, *duration, progress.clone());
             }
+            ReportAction::Log(chunk) => return self.append_log(&name, chunk),
             ReportAction::Complete { result, truncated } => Ending {
                 result: result.clone(),
                 truncated: *truncated,
@@ -487,6 +489,7 @@ impl Model {
         let (mut row, lease, next) = self.count_lease(name, &ending);
         let freed = self.give_back(&row);
         if row.attempts.len() == 20 {
+            self.logs.expire(&row, Some(1), None);
             row.attempts.remove(1);
         }
         row.attempts.push(Attempt {
@@ -502,6 +505,7 @@ impl Model {
                 Next::Again(_, delay) => Some(delay),
             },
             truncated: ending.truncated && self.cluster.level() > 1,
+            log_bytes: lease.log.map_or(0, |log| log.end),
         });
         if let Next::Again(..) = next {
             self.event("execution.requeued", name);

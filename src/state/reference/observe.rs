@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
+use super::logs::Logs;
 use super::notices::alarm_entry;
 use super::{Chosen, Model, Named, Open, Record};
 use crate::resident::Resident;
@@ -52,6 +53,7 @@ pub(super) struct Observed {
     executions: Named<Execution>,
     leases: Named<Lease>,
     bodies: Named<Vec<u8>>,
+    logs: Logs,
     lines: BTreeMap<Place, Option<LineValue>>,
     due: BTreeSet<DueEntry>,
     chosen: Named<Chosen>,
@@ -84,6 +86,8 @@ impl Observed {
             differ_in("executions", &self.executions, &other.executions),
             differ_in("leases", &self.leases, &other.leases),
             differ_in("bodies", &self.bodies, &other.bodies),
+            differ_in("log chunks", &self.logs.chunks, &other.logs.chunks),
+            differ_in("log expiries", &self.logs.expiries, &other.logs.expiries),
             differ_in("lines", &self.lines, &other.lines),
             differ("due index", &self.due, &other.due),
             differ_in("counts", &self.counts, &other.counts),
@@ -135,6 +139,7 @@ pub(super) fn of_model(model: &Model) -> Observed {
         operations: model.operations.clone(),
         throttles: model.throttles.values().cloned().collect(),
         chosen: model.chosen.clone(),
+        logs: model.logs.clone(),
         control: model.control.rows(),
         history: model.history.clone(),
         answers: model.answers.clone(),
@@ -285,6 +290,7 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
         now: state.applied.now,
         cluster: state.cluster.clone(),
         brakes: state.brakes.clone(),
+        logs: Logs::of_store(view),
         tenants: state
             .tenants
             .iter()

@@ -163,7 +163,7 @@ impl Model {
         {
             self.limits.remove(&key);
         } else if let Some(key) = history {
-            if let Some(Record::Final(done)) = self.history.remove(&key) {
+            if let Some(Record::Final(done)) = self.erase(&key) {
                 self.chosen.remove(&(no, done.execution.id.to_string()));
             }
             *cursor = key;

@@ -306,7 +306,9 @@ fn a_deleted_tenant_leaves_no_row() {
             for family in [Family::Meta, Family::Live, Family::Body] {
                 // These letters are followed by the number of a queue, or of an operation.
                 let is_its = |key: &Vec<u8>| {
-                    !b"Qqco".contains(&key[0]) && key[1..].starts_with(&no.to_be_bytes())
+                    // The leader's sweep deletes logs; `verify` checks that it will find them.
+                    let is_log = family == Family::Body && key[0] == b'L';
+                    !is_log && !b"Qqco".contains(&key[0]) && key[1..].starts_with(&no.to_be_bytes())
                 };
                 let left = rows(real.view(), family, &[]).into_keys().find(is_its);
                 assert_eq!(left, None, "seed {seed}, {family:?}");
@@ -368,6 +370,39 @@ fn dead_letter_maintenance_does_what_the_model_does() {
     assert!(
         dropped > 0 && grouped > 0,
         "{dropped} dropped, {grouped} grouped"
+    );
+}
+
+#[test]
+fn logs_do_what_the_model_does() {
+    let mut reached = [false; 3];
+    for seed in 0..8 {
+        let real = Real::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        for index in 1..=40 {
+            let mut batch = generate::limits::batch(&model, &mut dice);
+            let raise = RaiseLevel {
+                to: 3,
+                cluster_id: 1,
+            };
+            batch.commands.push(Envelope::leader(raise.into()));
+            let logs = (0..4).map(|_| generate::logs::command(&model, &mut dice));
+            batch.commands.extend(logs.map(Envelope::leader));
+            let expiring = model.logs.expiries.len();
+            step(&mut model, index, &batch, &real)
+                .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+            let mut logs = model
+                .open
+                .values()
+                .filter_map(|open| open.lease.as_ref()?.log);
+            reached[0] |= logs.any(|log| log.end > 900 && log.kept <= 200);
+            reached[1] |= model.logs.expiries.values().any(|row| row.place.is_some());
+            reached[2] |= model.logs.expiries.len() < expiring;
+        }
+    }
+    assert_eq!(
+        reached, [true; 3],
+        "a trimmed log, one in history, a deleted one"
     );
 }
 

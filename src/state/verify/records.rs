@@ -23,6 +23,9 @@ impl Check<'_> {
     /// A body belongs to an open execution that says so.
     pub(super) fn bodies(&mut self) -> Result<(), Fault> {
         self.each(Family::Body, |check, key, _| {
+            if matches!(key.first(), Some(&(keys::LOG_CHUNK | keys::LOG_EXPIRY))) {
+                return Ok(());
+            }
             check.count("bodies");
             // Bodies and executions have the same key.
             let row: Option<Execution> = check.read(Family::Live, key)?;

@@ -276,7 +276,7 @@ fn grant(model: &Model, dice: &mut Dice) -> LeaseCommand {
 }
 
 /// A lease that lives, or one that has ended, or one that never was; with its worker.
-fn reference(model: &Model, dice: &mut Dice) -> (TenantNo, LeaseRef, WorkerId) {
+pub(super) fn reference(model: &Model, dice: &mut Dice) -> (TenantNo, LeaseRef, WorkerId) {
     let live: Vec<_> = model
         .open
         .values()

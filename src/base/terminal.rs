@@ -1,0 +1,163 @@
+//! Makes a job's output safe to show in a terminal or a web page.
+//!
+//! Callers: the readers of logs in `state` and `api`. The result is valid UTF-8 without control characters, except newline,
+//! tab and complete colour codes. It can therefore not move the cursor, set the title or write to the clipboard.
+
+const ESC: u8 = 0x1b;
+const BEL: u8 = 0x07;
+/// An escape sequence that has not ended after so many bytes is shown as text.
+const SEQUENCE_MAX: usize = 2_048;
+/// Longer colour codes are removed.
+const COLOUR_MAX: usize = 64;
+
+/// Whether colour codes (SGR sequences) stay in the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Colours {
+    Keep,
+    Remove,
+}
+
+/// Cleans complete output. Invalid UTF-8 and control characters become U+FFFD, and a carriage return becomes a newline.
+#[must_use]
+pub fn clean(bytes: &[u8], colours: Colours) -> String {
+    convert(bytes, colours, false).0
+}
+
+/// Cleans output that may continue, and returns how many bytes it used. It stops before an unfinished character or escape
+/// sequence, so the result does not depend on where the output is split.
+#[must_use]
+pub fn clean_prefix(bytes: &[u8]) -> (String, usize) {
+    convert(bytes, Colours::Keep, true)
+}
+
+fn convert(bytes: &[u8], colours: Colours, may_continue: bool) -> (String, usize) {
+    let mut text = String::with_capacity(bytes.len());
+    let mut rest = bytes;
+    while !rest.is_empty() {
+        let used = match step(rest, colours, &mut text) {
+            Some(used) => used,
+            None if may_continue => break,
+            None if rest == b"\r" => {
+                text.push('\n');
+                1
+            }
+            None => {
+                text.push(char::REPLACEMENT_CHARACTER);
+                1
+            }
+        };
+        rest = rest.get(used..).unwrap_or_default();
+    }
+    (text, bytes.len() - rest.len())
+}
+
+/// Converts the first character or sequence and returns its length; `None` if that depends on bytes yet to come.
+fn step(bytes: &[u8], colours: Colours, text: &mut String) -> Option<usize> {
+    let (shown, used) = match bytes {
+        [byte @ (b' '..=b'~' | b'\n' | b'\t'), ..] => (char::from(*byte), 1),
+        [b'\r'] => return None,
+        [b'\r', b'\r' | b'\n', ..] => return Some(1),
+        [b'\r', ..] => ('\n', 1),
+        [ESC, ..] => match sequence_len(bytes)? {
+            0 => (char::REPLACEMENT_CHARACTER, 1),
+            len => {
+                let sequence = bytes.get(..len)?;
+                if colours == Colours::Keep && is_colour(sequence) {
+                    text.extend(sequence.iter().copied().map(char::from));
+                }
+                return Some(len);
+            }
+        },
+        _ => character(bytes)?,
+    };
+    text.push(shown);
+    Some(used)
+}
+
+fn character(bytes: &[u8]) -> Option<(char, usize)> {
+    let start = bytes.get(..4).unwrap_or(bytes);
+    match start.utf8_chunks().next()?.valid().chars().next() {
+        Some(found) if found.is_control() => Some((char::REPLACEMENT_CHARACTER, found.len_utf8())),
+        Some(found) => Some((found, found.len_utf8())),
+        None => {
+            let invalid = std::str::from_utf8(start).err()?.error_len()?;
+            Some((char::REPLACEMENT_CHARACTER, invalid))
+        }
+    }
+}
+
+/// The length of the escape sequence (ECMA-48) at the start; 0 if it is malformed, `None` if it is unfinished.
+fn sequence_len(bytes: &[u8]) -> Option<usize> {
+    let introducer = *bytes.get(1)?;
+    let is_string = matches!(introducer, b']' | b'P' | b'X' | b'^' | b'_');
+    let (first, last_inner) = match introducer {
+        b'[' => (2, 0x3f),
+        _ if is_string => (2, 0),
+        _ => (1, 0x2f),
+    };
+    for at in first..SEQUENCE_MAX {
+        let byte = *bytes.get(at)?;
+        match byte {
+            BEL if is_string => return Some(at + 1),
+            ESC if is_string && *bytes.get(at + 1)? == b'\\' => return Some(at + 2),
+            ..b' ' => return Some(0),
+            _ if is_string || byte <= last_inner => {}
+            ..=b'~' => return Some(at + 1),
+            _ => return Some(0),
+        }
+    }
+    Some(0)
+}
+
+fn is_colour(sequence: &[u8]) -> bool {
+    let is_parameter = |byte: &u8| byte.is_ascii_digit() || *byte == b';';
+    sequence.len() <= COLOUR_MAX
+        && matches!(sequence, [ESC, b'[', inner @ .., b'm'] if inner.iter().all(is_parameter))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CASES: &[(&[u8], &str)] = &[
+        (b"plain\ttext\n", "plain\ttext\n"),
+        ("größe 日本 🎉".as_bytes(), "größe 日本 🎉"),
+        (b"\x1b[1;31mred\x1b[m", "\x1b[1;31mred\x1b[m"),
+        (b"a\x1b[2J\x1b[10;10H\x1b[?25l\x1b[>4;2mb", "ab"),
+        (b"a\x1b]0;title\x07b\x1b]52;c;eA==\x1b\\c", "abc"),
+        (b"a\x1bcb\x1b(Bc\x1bP$q\x1b\\d", "abcd"),
+        (b"\x1b]unended\nnext", "\u{fffd}]unended\nnext"),
+        (b"10%\r20%\r\nend\r", "10%\n20%\nend\n"),
+        (
+            b"\0\x07\x08\x7f\xc2\x9b",
+            "\u{fffd}\u{fffd}\u{fffd}\u{fffd}\u{fffd}",
+        ),
+        (b"caf\xe9 \xff \xe6", "caf\u{fffd} \u{fffd} \u{fffd}"),
+        (b"\x1b[31", "\u{fffd}[31"),
+    ];
+
+    #[test]
+    fn only_text_and_colours_remain() {
+        for (bytes, expected) in CASES {
+            assert_eq!(clean(bytes, Colours::Keep), *expected);
+        }
+        assert_eq!(clean(b"\x1b[31mred\x1b[0m", Colours::Remove), "red");
+    }
+
+    #[test]
+    fn the_result_does_not_depend_on_where_the_output_is_split() {
+        for (bytes, expected) in CASES {
+            for split in 0..=bytes.len() {
+                let (first, used) = clean_prefix(&bytes[..split]);
+                let whole = first + &clean(&bytes[used..], Colours::Keep);
+                assert_eq!(whole, *expected, "split at {split}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_endless_sequence_does_not_hold_back_the_output() {
+        let bytes = [b"\x1b]".as_slice(), &[b'x'; SEQUENCE_MAX]].concat();
+        assert_eq!(clean_prefix(&bytes).1, bytes.len());
+    }
+}

@@ -1,0 +1,94 @@
+//! The output of jobs: its stored rows, and the commands that limit and delete it.
+//!
+//! Each lease has one log, a stream of bytes that its worker numbers from 0. Offsets that no chunk covers were dropped.
+//! Callers: `state`, the leader's sweep, `api`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::execution::Execution;
+use punctual_base::ids::{ExecutionId, QueueId, TenantNo};
+
+/// Bytes that a log keeps unless its queue sets another limit.
+pub const DEFAULT_MAX_BYTES: u64 = 1 << 20;
+/// Most uncompressed bytes in a chunk.
+pub const CHUNK_BYTES_MAX: usize = 16 * 1024;
+/// A shorter chunk counts as this many bytes, so that a limit on bytes also limits the number of rows.
+pub const CHUNK_COST_MIN: u64 = 64;
+
+/// A part of a log. A chunk that was sent twice may overlap the one before it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogChunk {
+    /// Position of its first byte in the log.
+    pub offset: u64,
+    /// Uncompressed length. 0: the chunk only records that the log has reached `offset`, and is not stored.
+    pub len: u32,
+    /// An LZ4 block.
+    #[serde(with = "serde_bytes")]
+    pub compressed: Vec<u8>,
+}
+
+impl LogChunk {
+    /// Position after its last byte.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.offset.saturating_add(self.len.into())
+    }
+
+    /// What it counts against limits, in bytes.
+    #[must_use]
+    pub fn cost(&self) -> u64 {
+        u64::from(self.len).max(CHUNK_COST_MIN)
+    }
+}
+
+/// The log of a live lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogState {
+    /// Bytes that the job has written, dropped ones included. It only grows.
+    pub end: u64,
+    /// Total cost of the stored chunks.
+    pub kept: u64,
+    /// Chunks that end after this position are the tail, of which the oldest is deleted when the log is full.
+    pub tail_from: u64,
+}
+
+/// Says when the logs of some leases of an execution are to be deleted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogExpiry {
+    pub tenant: TenantNo,
+    pub execution: ExecutionId,
+    /// First and last fencing token. A later execution with the same id has larger ones.
+    pub tokens: (u64, u64),
+    /// When this class and bucket of history expires. `None`: now.
+    pub place: Option<(u8, u32)>,
+}
+
+impl LogExpiry {
+    /// For all logs of an execution that has ended; `None` if it has none.
+    #[must_use]
+    pub fn of(execution: &Execution, place: Option<(u8, u32)>) -> Option<Self> {
+        let logged = execution.attempts.iter().filter(|a| a.log_bytes > 0);
+        let mut tokens = logged.map(|attempt| attempt.fencing_token);
+        let first = tokens.next()?;
+        Some(Self {
+            tenant: execution.tenant,
+            execution: execution.id.clone(),
+            tokens: (first, tokens.next_back().unwrap_or(first)),
+            place,
+        })
+    }
+}
+
+/// Sets how many bytes of each log an existing queue keeps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PutLogLimit {
+    pub queue: QueueId,
+    /// `None`: [`DEFAULT_MAX_BYTES`].
+    pub max_bytes: Option<u64>,
+}
+
+/// Deletes a limited number of chunks of expired logs, in order. The leader repeats it for what is left.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteLogs {
+    pub logs: Vec<LogExpiry>,
+}

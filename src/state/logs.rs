@@ -1,0 +1,229 @@
+//! Stores, trims and deletes the logs of jobs. [`read`] reads them.
+//!
+//! Callers: `reports` appends; the end of a lease or an execution records when its logs expire; the leader's sweep deletes.
+//! Invariants:
+//! 1. A log only grows at its end. A gap is never filled later, so every reader sees the same order.
+//! 2. A chunk never moves. It belongs to a live lease, to a kept attempt of an open execution, or to one [`LogExpiry`] row.
+//! 3. Apply neither compresses nor decompresses, and does no work for a job without a log.
+
+pub mod read;
+
+use std::ops::ControlFlow;
+
+use crate::admin::written;
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::context::Context;
+use crate::history::{Place, first_row, is_kept};
+use crate::prefetch::Rows;
+use crate::resident::{LeaseKey, Resident};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
+use punctual_model::command::outcome::{Outcome, Refusal, ReportResult, Written};
+use punctual_model::execution::{Attempt, Execution, ExecutionState};
+use punctual_model::log::{
+    CHUNK_COST_MIN, DEFAULT_MAX_BYTES, DeleteLogs, LogChunk, LogExpiry, LogState, PutLogLimit,
+};
+use punctual_model::retention::RetentionClass;
+use punctual_store::{Direction, Family, KeyRange, View, keys, value};
+
+/// Stored bytes that one [`DeleteLogs`] deletes. Each row counts at least [`DELETE_ROW_MIN`], which limits it to 800 chunks.
+const DELETE_BYTES: usize = 800 * DELETE_ROW_MIN;
+const DELETE_ROW_MIN: usize = 512;
+
+/// How many bytes of each log a queue keeps.
+#[must_use]
+pub fn max_bytes(resident: &Resident, queue: QueueNo) -> u64 {
+    let own = resident.queues.get(&queue).and_then(|q| q.log_max_bytes);
+    own.unwrap_or(DEFAULT_MAX_BYTES)
+}
+
+/// The keys of all chunks of the leases with tokens from `first` to `last`.
+fn chunks_of(tenant: TenantNo, id: &ExecutionId, (first, last): (u64, u64)) -> KeyRange {
+    KeyRange::new(
+        keys::log_chunk(tenant, id, first, 0),
+        keys::log_chunk(tenant, id, last.saturating_add(1), 0),
+    )
+}
+
+/// Appends a chunk to the log of a live lease, unless the log already reaches its end.
+pub(crate) fn append(
+    context: &mut Context<'_>,
+    place: &LeaseKey,
+    chunk: &LogChunk,
+) -> Result<ReportResult, Fault> {
+    let (id, tenant) = (&place.0, place.1);
+    let no_lease = || Fault::invariant(format!("{id} has no lease"));
+    let lease = context.state.lease(tenant, id).ok_or_else(no_lease)?;
+    let (token, mut log) = (lease.fencing_token, lease.log.unwrap_or_default());
+    let max = max_bytes(context.state, lease.queue);
+    let result = ReportResult::Ok {
+        replayed: false,
+        state: ExecutionState::Leased,
+        expires_in: None,
+        cancel_requested: lease.cancel_requested,
+        next_attempt_at: None,
+        final_reason: None,
+    };
+    if chunk.end() <= log.end {
+        return Ok(result);
+    }
+    if chunk.len > 0 {
+        if log.tail_from == log.end && log.kept < max / 2 {
+            log.tail_from = chunk.end();
+        }
+        log.kept = log.kept.saturating_add(chunk.cost());
+        let key = keys::log_chunk(tenant, id, token, chunk.end());
+        context.put(Family::Body, key, chunk)?;
+        // Enough rows to make room for this chunk, and so few that a lowered limit cannot stall apply.
+        for _ in 0..=chunk.cost() / CHUNK_COST_MIN {
+            if log.kept <= max || !trim(context, place, token, &mut log)? {
+                break;
+            }
+        }
+    }
+    log.end = chunk.end();
+    let lease = context.state.lease_mut(place).ok_or_else(no_lease)?;
+    lease.log = Some(log);
+    let row = value::encode(&*lease)?;
+    context.txn.put(Family::Live, keys::lease(tenant, id), row);
+    Ok(result)
+}
+
+/// Deletes the oldest chunk of the tail. Returns whether there was one.
+fn trim(
+    context: &mut Context<'_>,
+    (id, tenant): &LeaseKey,
+    token: u64,
+    log: &mut LogState,
+) -> Result<bool, Fault> {
+    let tail = KeyRange {
+        from: keys::log_chunk(*tenant, id, token, log.tail_from.saturating_add(1)),
+        ..chunks_of(*tenant, id, (token, token))
+    };
+    let Some((key, bytes)) = first_row(&context.txn, Family::Body, &tail)? else {
+        return Ok(false);
+    };
+    let oldest: LogChunk = value::decode(&bytes)?;
+    log.kept = log.kept.saturating_sub(oldest.cost());
+    log.tail_from = oldest.end();
+    context.delete(Family::Body, key);
+    Ok(true)
+}
+
+fn put_expiry(context: &mut Context<'_>, row: &LogExpiry) -> Result<(), Fault> {
+    context.put(Family::Body, keys::log_expiry(row), row)
+}
+
+/// Lets the logs of an execution that has just ended expire with its history row.
+pub(crate) fn expire_with(
+    context: &mut Context<'_>,
+    execution: &Execution,
+    (class, bucket): Place,
+) -> Result<(), Fault> {
+    let row = LogExpiry::of(execution, Some((class.0, bucket)));
+    row.map_or(Ok(()), |row| put_expiry(context, &row))
+}
+
+/// Lets the logs of a deleted execution expire now.
+pub(crate) fn discard(
+    context: &mut Context<'_>,
+    execution: &Execution,
+    (class, bucket): Place,
+) -> Result<(), Fault> {
+    let Some(row) = LogExpiry::of(execution, Some((class.0, bucket))) else {
+        return Ok(());
+    };
+    context.delete(Family::Body, keys::log_expiry(&row));
+    put_expiry(context, &LogExpiry { place: None, ..row })
+}
+
+/// Lets the log of an attempt that its execution no longer keeps expire now.
+pub(crate) fn discard_attempt(
+    context: &mut Context<'_>,
+    execution: &Execution,
+    attempt: &Attempt,
+) -> Result<(), Fault> {
+    if attempt.log_bytes == 0 {
+        return Ok(());
+    }
+    let row = LogExpiry {
+        tenant: execution.tenant,
+        execution: execution.id.clone(),
+        tokens: (attempt.fencing_token, attempt.fencing_token),
+        place: None,
+    };
+    put_expiry(context, &row)
+}
+
+impl Apply for DeleteLogs {
+    fn weight(&self) -> usize {
+        1 + self.logs.len()
+    }
+
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let (mut budget, mut done) = (DELETE_BYTES, 0);
+        for row in &self.logs {
+            let key = keys::log_expiry(row);
+            let is_needed = row.place.is_some_and(|(class, bucket)| {
+                is_kept(&context.state.cluster, RetentionClass(class), bucket)
+            });
+            if is_needed || context.get::<LogExpiry>(Family::Body, &key)?.as_ref() != Some(row) {
+                continue;
+            }
+            let mut chunks = Vec::new();
+            let range = chunks_of(row.tenant, &row.execution, row.tokens);
+            let mut collect = |key: &[u8], bytes: &[u8]| {
+                chunks.push(key.to_vec());
+                budget = budget.saturating_sub(bytes.len().max(DELETE_ROW_MIN));
+                match budget {
+                    0 => ControlFlow::Break(()),
+                    _ => ControlFlow::Continue(()),
+                }
+            };
+            let txn = &context.txn;
+            txn.scan(Family::Body, &range, Direction::Forward, &mut collect)?;
+            for chunk in chunks {
+                context.delete(Family::Body, chunk);
+            }
+            if budget == 0 {
+                break;
+            }
+            context.delete(Family::Body, key);
+            done += 1;
+        }
+        Ok(Outcome::Processed { done })
+    }
+}
+
+/// Leaves the queue's revision as it is: the limit is not part of its definition.
+impl Apply for PutLogLimit {
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let Some(queue) = context.queue(&self.queue) else {
+            return Err(Refusal::QueueNotFound.into());
+        };
+        let row = context.state.queues.get(&queue);
+        if row.and_then(|row| row.log_max_bytes) == self.max_bytes {
+            return Ok(written(Written::Unchanged, context.revision()));
+        }
+        if let Some(row) = context.queue_mut(queue) {
+            row.log_max_bytes = self.max_bytes;
+        }
+        context.audit(NO_TENANT, "queue.limit_logs", self.queue.to_string())?;
+        Ok(written(Written::Updated, context.revision()))
+    }
+}
+
+#[cfg(test)]
+mod tests;
