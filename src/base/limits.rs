@@ -180,6 +180,10 @@ bounds! {
     PRUNE_HOLD_MS: 60_000 ..= 2_592_000_000 "ms", "How long a deletion by a plan is held.";
     RESOURCES: 0 ..= 100_000 "items", "Managed resources of the cluster.";
     RESOURCE_VERSIONS: 0 ..= 20 "items", "Versions that are kept of a managed resource.";
+    RESOURCE_OPERATIONS: 0 ..= 20 "items", "Earlier operations that are kept for a schedule at a provider.";
+    DELETED_RESOURCES: 0 ..= 10_000 "items", "Deleted resources whose versions are kept; the oldest is removed first.";
+    DELETED_RESOURCE_BYTES: 0 ..= 131_072 "bytes", "Definitions that are kept for one deleted resource, newest first.";
+    WAVE_CHANGES: 1 ..= 20_000 "items", "Changes at providers in one wave of a plan.";
     PINS: 0 ..= 10 "items", "Hashes that stay pinned after rollbacks of one resource.";
     POLICIES: 0 ..= 50 "items", "Policies of the cluster.";
     POLICY_BYTES: 0 ..= 8_192 "bytes", "`spec` of a policy, as JSON text.";
@@ -297,6 +301,7 @@ fields! {
         max_deletes: LIMIT_VALUE,
         max_percent: PLAN_PERCENT,
     }
+    PolicyWaves { first: WAVE_CHANGES, size: WAVE_CHANGES, max_failures: MANIFESTS, }
     Pause { ramp: RAMP_MS, }
     Preference { wait: PREFERS_WAIT_MS, }
     Preview { count: PREVIEW_COUNT, }

@@ -44,6 +44,8 @@ impl<'de, T: DeserializeOwned, A: DeserializeOwned> Deserialize<'de> for Extende
 pub struct AuditRecordAdded {
     /// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
     pub filter: Option<String>,
+    /// The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads.
+    pub detail: Option<String>,
 }
 
 /// Fields added to [`QueueStats`](crate::QueueStats).

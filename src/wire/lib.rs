@@ -53,6 +53,7 @@ mod explain;
 mod extended;
 mod feed;
 mod forecast;
+mod governance;
 mod health;
 pub mod http_call;
 #[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
@@ -103,6 +104,9 @@ pub use explain::{ExplainedGate, Explanation, WaitingWork};
 pub use extended::{AuditRecordAdded, DeadLetterStats, Extended, QueueStatsAdded};
 pub use feed::{Feed, FeedEvent, FeedEvents};
 pub use forecast::{Forecast, ForecastSchedule};
+pub use governance::{
+    FixDrift, OperationRecord, PolicyRulesAdded, PolicyScopeAdded, PolicyWaves, TokenGrants,
+};
 pub use health::{
     CollectionSummary, ControlSummaryAdded, FullHealth, FullJob, FullSummary, JobRuns, PlanHealth,
     ProviderJobAdded, ResourceHealthAdded, Severity, health_state,

@@ -104,3 +104,39 @@ pub fn reconciliation(name: &ResourceName) -> Vec<u8> {
 pub fn external(provider: &str, name: &str) -> Vec<u8> {
     [&[EXTERNAL], provider.as_bytes(), &[0], name.as_bytes()].concat()
 }
+
+/// Follows [`VERSION`] in place of a kind: a version of a deleted resource.
+pub const ARCHIVED: u8 = 0xFE;
+/// Follows [`VERSION`] in place of a kind: deleted resources in the order of their deletion.
+pub const DELETION: u8 = 0xFF;
+/// Bytes in front of the resource in the key of a deletion.
+pub const DELETION_PREFIX_LEN: usize = 10;
+
+/// Prefix of the key of deletion `number`.
+#[must_use]
+pub fn deletions(number: u64) -> Vec<u8> {
+    [[VERSION, DELETION].as_slice(), &number.to_be_bytes()].concat()
+}
+
+#[must_use]
+pub fn deletion(number: u64, name: &ResourceName) -> Vec<u8> {
+    named(&deletions(number), name)
+}
+
+/// Prefix of the versions of all deleted resources of this name.
+#[must_use]
+pub fn archives(name: &ResourceName) -> Vec<u8> {
+    [named(&[VERSION, ARCHIVED], name).as_slice(), &[0]].concat()
+}
+
+/// Prefix of the versions that deletion `number` archived. The newest deletion sorts first.
+#[must_use]
+pub fn archive(name: &ResourceName, number: u64) -> Vec<u8> {
+    [archives(name).as_slice(), &(!number).to_be_bytes()].concat()
+}
+
+/// The newest version sorts first.
+#[must_use]
+pub fn archived(name: &ResourceName, number: u64, version: u64) -> Vec<u8> {
+    [archive(name, number).as_slice(), &(!version).to_be_bytes()].concat()
+}

@@ -1,0 +1,82 @@
+//! Additions to the control plane: rollout in waves, grants of tokens, bulk repairs and earlier operations.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::{Instant, StepPurpose, StepStatus};
+
+/// Fields added to [`PolicyScope`](crate::PolicyScope).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PolicyScopeAdded {
+    /// Kinds of changes: `delete`, `move`, `repair` (restores the stored version), or `apply` (any other change).
+    pub operations: Option<Vec<StepPurpose>>,
+}
+
+/// Fields added to [`PolicyRules`](crate::PolicyRules).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PolicyRulesAdded {
+    /// Applies a plan's changes at providers in waves, and stops the plan when too many fail.
+    pub waves: Option<PolicyWaves>,
+}
+
+/// A rollout in waves. Each wave starts when the providers have finished the previous one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PolicyWaves {
+    /// Number of changes in the first wave. Default: 1.
+    pub first: Option<u32>,
+    /// Number of changes in each later wave. Default: all remaining changes.
+    pub size: Option<u32>,
+    /// The plan stops when more changes than this have failed, or when all of its first wave has. Default: 0.
+    pub max_failures: Option<u32>,
+}
+
+/// Fields added to [`Token`](crate::Token) and [`CreateToken`](crate::CreateToken).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TokenGrants {
+    /// For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in `*`.
+    /// `null` means none, or the parent's collections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collections: Option<Vec<String>>,
+    /// External providers that the token can use in those collections, in the same format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub providers: Option<Vec<String>>,
+}
+
+/// Request body of `POST /v1/drift:fix`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FixDrift {
+    /// The collection to repair.
+    #[schema(required)]
+    pub collection: String,
+    /// Repair only the resources at this provider.
+    pub provider: Option<String>,
+}
+
+/// A current or earlier operation of a schedule at a provider.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct OperationRecord {
+    /// A unique id that is never reused.
+    pub operation_id: String,
+    /// Why the operation was started.
+    pub purpose: StepPurpose,
+    /// The version that the operation applies.
+    pub resource_version: u64,
+    /// The author of its plan, the person who requested the repair, or `automatic repair`.
+    pub author: String,
+    /// When the operation started.
+    pub created_at: Instant,
+    /// Its status. An operation that was replaced before it ended is `cancelled`.
+    pub status: StepStatus,
+}
