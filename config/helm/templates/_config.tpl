@@ -63,13 +63,3 @@
   {{- end }}
 {{- end }}
 {{- end -}}
-
-{{/* The environment of a client in the cluster. */}}
-{{- define "punctual.clientEnv" -}}
-- name: PUNCTUAL_SERVER
-  value: {{ include "punctual.scheme" . }}://{{ include "punctual.host" . }}:7070
-{{- if .Values.tls.secretName }}
-- name: PUNCTUAL_CA_FILE
-  value: /etc/punctual/tls/ca.crt
-{{- end }}
-{{- end -}}

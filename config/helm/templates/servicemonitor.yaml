@@ -10,8 +10,6 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The alerts in config/monitoring expect job="punctual".
-  jobLabel: app.kubernetes.io/name
   # This service also lists the nodes that are not ready.
   selector:
     matchLabels: {{- include "punctual.selector" (list . "peers") | nindent 6 }}

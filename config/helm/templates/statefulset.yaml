@@ -57,8 +57,15 @@ spec:
           command: [punctual, serve]
           env:
             {{- include "punctual.env" . | trim | nindent 12 }}
-            # For `kubectl exec POD -- punctual ...`.
-            {{- include "punctual.clientEnv" . | nindent 12 }}
+            # For `kubectl exec POD -- punctual ...`, which must also work while no node is ready.
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: PUNCTUAL_SERVER
+              value: {{ lower $scheme }}://$(POD_NAME).{{ $name }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:7070
+            {{- if .Values.tls.secretName }}
+            - name: PUNCTUAL_CA_FILE
+              value: /etc/punctual/tls/ca.crt
+            {{- end }}
             - name: PUNCTUAL_TOKEN_FILE
               value: /etc/punctual/secret/admin-token
             {{- with .Values.extraEnv }}

@@ -29,7 +29,12 @@ spec:
           command: [punctual, worker, --queue, {{ $worker.queue | quote }}, --slots, {{ $worker.slots | quote }}]
           args: {{- toYaml $worker.args | nindent 12 }}
           env:
-            {{- include "punctual.clientEnv" . | nindent 12 }}
+            - name: PUNCTUAL_SERVER
+              value: {{ include "punctual.scheme" . }}://{{ include "punctual.host" . }}:7070
+            {{- if .Values.tls.secretName }}
+            - name: PUNCTUAL_CA_FILE
+              value: /etc/punctual/tls/ca.crt
+            {{- end }}
             - name: PUNCTUAL_TOKEN_FILE
               value: /etc/punctual/worker/token
             {{- with $worker.env }}
