@@ -158,7 +158,7 @@ pub(super) async fn exchange<R: NodeRuntime>(
     };
     if answers(shared, old, &lost).await {
         return Err(MembershipError::Refused(format!(
-            "node {old} has the same node_id and answers; stop it first"
+            "node {old} has the same node_id and is still running; stop it first"
         )));
     }
     voters.insert(new, address.clone());

@@ -224,7 +224,7 @@ impl Presence {
         match blocking(rt, move || births.meet(node, birth, at)).await {
             Some(Ok(met)) => met == Met::Same,
             Some(Err(fault)) => {
-                tracing::error!(%fault, node, "cannot note a node that was met for the first time");
+                tracing::error!(%fault, node, "cannot save the identity of a newly connected node");
                 false
             }
             None => false,
@@ -265,7 +265,7 @@ impl Presence {
         }
         let births = Arc::clone(&self.births);
         if let Some(Err(fault)) = blocking(rt, move || births.belong_to(drawn)).await {
-            tracing::error!(%fault, "cannot note the cluster that this data directory belongs to");
+            tracing::error!(%fault, "cannot save the id of the cluster that this data directory belongs to");
         }
     }
 }

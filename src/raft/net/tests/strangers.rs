@@ -53,7 +53,7 @@ async fn without_the_secret_nobody_comes_in() {
         );
         let says = greeted
             .err()
-            .is_none_or(|why| why.contains("another peer_secret"));
+            .is_none_or(|why| why.contains("a different peer_secret"));
         assert!(says && told == 0);
     }
 }
