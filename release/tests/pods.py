@@ -54,11 +54,11 @@ def create_network(resolve):
 
 
 class Pod:
-    def __init__(self, cluster, name, template):
+    def __init__(self, cluster, name, template, address):
         self.name, self.spec, self.labels = name, template["spec"], template["metadata"]["labels"]
         (self.container,) = self.spec["containers"]
         number = next(NUMBERS)
-        self.address, self.namespace = f"10.77.0.{number}", f"pod{number}"
+        self.address, self.namespace = address or f"10.77.0.{number}", f"pod{number}"
         self.folder = cluster.folder / self.namespace
         self.root, self.log = self.folder / "root", cluster.folder / f"{name}.log"
         self.env = dict(entry.split("=", 1) for entry in cluster.image_process["env"])
@@ -170,6 +170,8 @@ class Cluster:
     def __init__(self, folder, image):
         self.folder, (self.image_root, self.image_process) = folder, image
         self.objects, self.secrets, self.pods = [], {}, {}
+        # Addresses by pod name that DNS returns instead of the current ones, as a cache does.
+        self.stale = {}
 
     def apply(self, objects):
         self.objects = objects
@@ -186,7 +188,7 @@ class Cluster:
             if name == domain:
                 return [pod.address for pod in pods]
             if service["metadata"]["name"] == only(self.objects, "StatefulSet")["spec"]["serviceName"] and name.endswith(domain):
-                return [pod.address for pod in pods if name == f"{pod.name}.{domain}"]
+                return [self.stale.get(pod.name, pod.address) for pod in pods if name == f"{pod.name}.{domain}"]
         return []
 
     def volume(self, pod):
@@ -195,9 +197,9 @@ class Cluster:
     def name(self, ordinal, kind="StatefulSet"):
         return f"{only(self.objects, kind)['metadata']['name']}-{ordinal}"
 
-    def start(self, *ordinals, kind="StatefulSet"):
+    def start(self, *ordinals, kind="StatefulSet", address=None):
         for name in (self.name(ordinal, kind) for ordinal in ordinals):
-            self.pods[name] = Pod(self, name, only(self.objects, kind)["spec"]["template"])
+            self.pods[name] = Pod(self, name, only(self.objects, kind)["spec"]["template"], address)
 
     def stop(self, *ordinals, gracefully=True):
         for ordinal in ordinals:

@@ -93,6 +93,33 @@ def test_the_cluster_survives_restarts_with_new_addresses_and_lost_volumes(clust
         keeps_running_jobs(cluster)
 
 
+def test_pods_may_swap_addresses_while_dns_is_stale(cluster, install):
+    install()
+    found(cluster, 3)
+    cluster.stale = {name: pod.address for name, pod in cluster.pods.items()}
+    cluster.stop(0, 1, 2, gracefully=False)
+    for ordinal in range(3):
+        cluster.start(ordinal, address=cluster.stale[cluster.name((ordinal + 1) % 3)])
+    for pod in cluster.pods.values():
+        eventually(lambda pod=pod: "refused a peer connection" in pod.log.read_text(), "a node has reached the wrong peer")
+    cluster.stale = {}
+    assert cluster.wait_for_voters(3) == {1: 1, 2: 2, 3: 3}
+
+
+def test_the_first_pod_does_not_start_a_new_cluster_when_it_loses_its_volume_during_an_outage(cluster, install):
+    install()
+    found(cluster, 3)
+    cluster.roll()
+    cluster.stop(0, 1, 2, gracefully=False)
+    shutil.rmtree(cluster.volume(cluster.name(0)))
+    cluster.start(0)
+    eventually(lambda: cluster.node(0).probe("startup"), "the empty node is alive")
+    assert not cluster.node(0).probe("readiness")
+    cluster.start(1, 2)
+    eventually(lambda: cluster.wait_for_voters(3)[1] != 1, "the new volume has replaced the old one")
+    assert cluster.cli("schedule", "get", "tick")
+
+
 def test_it_scales_from_three_to_five_and_back_and_up_again(cluster, install):
     install(worker=WORKER)
     found(cluster, 3)
