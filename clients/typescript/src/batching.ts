@@ -10,7 +10,7 @@ import { randomBytes } from "node:crypto";
 import type { Problem, SubmitResult } from "./calls.js";
 import type { Connection } from "./connection.js";
 import { Backoff, errorOf, notPunctual, Refused, Unavailable } from "./errors.js";
-import { isObject } from "./json.js";
+import { copierOf, isObject } from "./json.js";
 
 const BATCH_ITEMS_MAX = 1_000;
 /** At up to three bytes a character, a batch stays well below the server's 8 MiB. */
@@ -28,10 +28,21 @@ const FALLBACK_MS = 300_000;
 /** Tracing libraries would attribute a shared request to whichever caller's context it was sent from. */
 const NO_CONTEXT = new AsyncResource("PunctualBatch");
 
+const MINIMAL_BATCH = {};
+const FULL_BATCH = { prefer: "return=representation; compact" };
+const RESOLVED = Promise.resolve();
+
+/** The submissions of one tick share a deadline, because reading the clock for each would cost as much as encoding it. */
+interface Tick {
+  deadline: number;
+}
+
 interface Pending {
   readonly body: string;
-  readonly key: string;
-  readonly deadline: number;
+  /** The caller's idempotency key, or the serial number of a generated one. */
+  readonly key: string | number;
+  readonly traceparent: string | undefined;
+  readonly tick: Tick;
   /** The caller's async context, kept only for a submission that may start a request. */
   readonly context: AsyncResource | undefined;
   /** Its batch was rejected as a whole, so only a request of its own shows whether it is the cause. */
@@ -40,25 +51,21 @@ interface Pending {
   reject(error: unknown): void;
 }
 
-/** Submissions that can share a request, because they have the same path and headers. */
+type ItemResult = Partial<SubmitResult> | undefined;
+
+/** Submissions that can share a request, because they have the same path and want the same kind of result. */
 class Lane {
   queue: Pending[] = [];
   requests = 0;
   readonly backoff = new Backoff();
-  readonly id: string;
   readonly path: string;
+  readonly batchPath: string;
   readonly isMinimal: boolean;
-  readonly traceparent: string | undefined;
 
-  constructor(id: string, path: string, isMinimal: boolean, traceparent: string | undefined) {
-    this.id = id;
+  constructor(path: string, isMinimal: boolean) {
     this.path = path;
+    this.batchPath = `${path}:batch`;
     this.isMinimal = isMinimal;
-    this.traceparent = traceparent;
-  }
-
-  headers(prefer: string | undefined): Record<string, string> {
-    return { ...(prefer && { prefer }), ...(this.traceparent && { traceparent: this.traceparent }) };
   }
 }
 
@@ -66,14 +73,17 @@ export class Batcher {
   readonly #connection: Connection;
   readonly #timeout: number;
   readonly #pendingBytesMax: number;
-  readonly #lanes = new Map<string, Lane>();
+  /** By path. */
+  readonly #fullLanes = new Map<string, Lane>();
+  readonly #minimalLanes = new Map<string, Lane>();
   /** Lanes that have queued submissions, in the order of their turn. */
   readonly #waiting = new Set<Lane>();
   #keyPrefix: string | undefined;
   #keyCount = 0;
   #pendingBytes = 0;
   #requests = 0;
-  #isScheduled = false;
+  /** Set while a flush is scheduled. */
+  #tick: Tick | undefined;
   #singlesUntil: number;
 
   constructor(connection: Connection, timeout: number, pendingBytesMax: number, isEnabled: boolean) {
@@ -95,35 +105,47 @@ export class Batcher {
       const message = `not submitted: earlier submissions that still wait for the server use all of maxPendingBytes (${this.#pendingBytesMax})`;
       return Promise.reject(new Unavailable(`${message}; await them first, or raise the limit`));
     }
-    const id = isMinimal || traceparent ? `${path} ${isMinimal} ${traceparent}` : path;
-    let lane = this.#lanes.get(id);
-    if (!lane) this.#lanes.set(id, (lane = new Lane(id, path, isMinimal, traceparent)));
+    const lane = this.#lanes(isMinimal).get(path) ?? this.#newLane(path, isMinimal);
     const { queue } = lane;
-    const context = queue.length === 0 ? new AsyncResource("PunctualSubmission") : undefined;
-    if (context) this.#schedule(lane);
+    const context = queue.length === 0 ? this.#open(lane) : undefined;
+    const tick = this.#tick ?? this.#schedule();
     this.#pendingBytes += body.length + OVERHEAD_BYTES;
-    const deadline = performance.now() + this.#timeout;
     return new Promise((resolve, reject) => {
-      queue.push({ body, key: key ?? this.#newKey(), deadline, context, isAlone: false, resolve, reject });
+      queue.push({ body, key: key ?? this.#keyCount++, traceparent, tick, context, isAlone: false, resolve, reject });
     });
   }
 
-  #newKey(): string {
-    this.#keyPrefix ??= randomBytes(16).toString("base64url");
-    return this.#keyPrefix + (this.#keyCount++).toString(36);
+  #lanes(isMinimal: boolean): Map<string, Lane> {
+    return isMinimal ? this.#minimalLanes : this.#fullLanes;
   }
 
-  #schedule(lane?: Lane): void {
-    if (lane) this.#waiting.add(lane);
-    if (this.#isScheduled || this.#waiting.size === 0) return;
-    this.#isScheduled = true;
+  #newLane(path: string, isMinimal: boolean): Lane {
+    const lane = new Lane(path, isMinimal);
+    this.#lanes(isMinimal).set(path, lane);
+    return lane;
+  }
+
+  /** Gives an empty lane a turn, and returns the caller's async context. */
+  #open(lane: Lane): AsyncResource {
+    this.#waiting.add(lane);
+    return new AsyncResource("PunctualSubmission");
+  }
+
+  #keyOf({ key }: Pending): string {
+    return typeof key === "string" ? key : (this.#keyPrefix ??= randomBytes(16).toString("base64url")) + key;
+  }
+
+  #schedule(): Tick {
+    const tick = { deadline: Infinity };
     // A tick that a microtask queues runs after all microtasks, so callers that were resumed together share a request.
-    queueMicrotask(() => process.nextTick(() => this.#flush()));
+    void RESOLVED.then(() => process.nextTick(() => this.#flush(tick)));
+    return (this.#tick = tick);
   }
 
-  #flush(): void {
-    this.#isScheduled = false;
+  #flush(tick: Tick): void {
     const now = performance.now();
+    tick.deadline = now + this.#timeout;
+    this.#tick = undefined;
     for (const lane of this.#waiting) {
       if (this.#requests >= REQUESTS_MAX) return;
       this.#dropExpired(lane, now);
@@ -131,7 +153,7 @@ export class Batcher {
         const isAlone = lane.queue[0]!.isAlone || now < this.#singlesUntil;
         if (lane.requests >= (isAlone ? LANE_SINGLES_MAX : LANE_BATCHES_MAX)) break;
         const items = lane.queue.splice(0, isAlone ? 1 : batchSize(lane));
-        const context = (items.length === 1 || lane.traceparent ? items[0]!.context : undefined) ?? NO_CONTEXT;
+        const context = (items.length === 1 ? items[0]!.context : undefined) ?? NO_CONTEXT;
         context.runInAsyncScope(() => void this.#send(lane, items));
       }
       if (lane.queue.length === 0) this.#retire(lane);
@@ -140,22 +162,22 @@ export class Batcher {
 
   #retire(lane: Lane): void {
     this.#waiting.delete(lane);
-    if (lane.requests === 0) this.#lanes.delete(lane.id);
+    if (lane.requests === 0) this.#lanes(lane.isMinimal).delete(lane.path);
   }
 
   #dropExpired(lane: Lane, now: number): void {
-    if (lane.queue[0]!.deadline > now) return;
+    if (lane.queue[0]!.tick.deadline > now) return;
     const error = new Unavailable(
       `${this.#connection.servers.join(", ")}: the submission timed out after ${this.#timeout} ms`,
     );
-    for (const item of lane.queue) if (item.deadline <= now) this.#reject(item, error);
-    lane.queue = lane.queue.filter((item) => item.deadline > now);
+    for (const item of lane.queue) if (item.tick.deadline <= now) this.#reject(item, error);
+    lane.queue = lane.queue.filter((item) => item.tick.deadline > now);
   }
 
   async #send(lane: Lane, items: Pending[]): Promise<void> {
     lane.requests += 1;
     this.#requests += 1;
-    const deadline = items.reduce((earliest, item) => Math.min(earliest, item.deadline), Infinity);
+    const deadline = items.reduce((earliest, item) => Math.min(earliest, item.tick.deadline), Infinity);
     let again: Pending[] = [];
     try {
       if (items.length === 1) this.#resolve(items[0]!, await this.#sendOne(lane, items[0]!));
@@ -167,12 +189,16 @@ export class Batcher {
     this.#requests -= 1;
     if (again.length > 0) lane.queue = again.concat(lane.queue);
     if (lane.queue.length === 0) this.#retire(lane);
-    this.#schedule(lane.queue.length > 0 ? lane : undefined);
+    else this.#waiting.add(lane);
+    if (this.#waiting.size > 0 && !this.#tick) this.#schedule();
   }
 
-  async #sendOne(lane: Lane, { body, key, deadline }: Pending): Promise<unknown> {
-    const headers = { ...lane.headers(lane.isMinimal ? "return=minimal" : undefined), "idempotency-key": key };
-    const execution = await this.#connection.send({ method: "POST", target: lane.path, headers, body }, { deadline });
+  async #sendOne(lane: Lane, item: Pending): Promise<unknown> {
+    const headers: Record<string, string> = { "idempotency-key": this.#keyOf(item) };
+    if (lane.isMinimal) headers["prefer"] = "return=minimal";
+    if (item.traceparent) headers["traceparent"] = item.traceparent;
+    const request = { method: "POST", target: lane.path, headers, body: item.body };
+    const execution = await this.#connection.send(request, item.tick);
     if (isObject(execution) && typeof execution["execution_id"] === "string") return execution;
     throw notPunctual(
       200,
@@ -182,31 +208,75 @@ export class Batcher {
 
   /** Settles the items that got a final result, and returns those to send again. */
   async #sendBatch(lane: Lane, items: Pending[], deadline: number): Promise<Pending[]> {
-    const keys = JSON.stringify(items.map((item) => item.key));
-    const body = `{"idempotency_keys":${keys},"items":[${items.map((item) => item.body).join(",")}]}`;
-    const headers = lane.headers(lane.isMinimal ? undefined : "return=representation");
-    const response = await this.#connection.send(
-      { method: "POST", target: `${lane.path}:batch`, headers, body },
-      { deadline },
-    );
+    const headers = lane.isMinimal ? MINIMAL_BATCH : FULL_BATCH;
+    const request = { method: "POST", target: lane.batchPath, headers, body: this.#bodyOf(items) };
+    const response = await this.#connection.send(request, { deadline });
     const results = isObject(response) ? response["items"] : undefined;
     if (!Array.isArray(results) || results.length !== items.length) return alone(items);
+    const unsettled = this.#resolveAccepted(items, results, lane.isMinimal);
+    if (unsettled.length > 0) return this.#afterRejections(lane, unsettled);
+    lane.backoff.failures = 0;
+    return [];
+  }
 
+  #bodyOf(items: Pending[]): string {
+    let keys = "";
+    let bodies = "";
+    let isTraced = false;
+    for (let i = 0; i < items.length; i++) {
+      const item = items[i]!;
+      const comma = i === 0 ? "" : ",";
+      keys += typeof item.key === "string" ? comma + JSON.stringify(item.key) : `${comma}"${this.#keyOf(item)}"`;
+      bodies += comma + item.body;
+      isTraced ||= item.traceparent !== undefined;
+    }
+    const traces = isTraced ? `"traceparents":${JSON.stringify(items.map((item) => item.traceparent))},` : "";
+    return `{"idempotency_keys":[${keys}],${traces}"items":[${bodies}]}`;
+  }
+
+  /** Returns the other items with their results. */
+  #resolveAccepted(items: Pending[], results: ItemResult[], isMinimal: boolean): [Pending, ItemResult][] {
+    const unsettled: [Pending, ItemResult][] = [];
+    let previous: object | undefined;
+    let copy: (() => Record<string, unknown>) | undefined;
+    for (let i = 0; i < items.length; i++) {
+      const result = results[i] ?? undefined;
+      const id = result?.execution_id;
+      let execution: object | undefined;
+      if (typeof id !== "string" || result!.result?.problem) {
+        previous = undefined;
+      } else if (isMinimal) {
+        execution = { execution_id: id };
+      } else if (result!.like_previous && previous) {
+        // Callers resume only after this loop, so none has modified `previous` yet.
+        const own = (copy ??= copierOf(previous))();
+        own["execution_id"] = id;
+        own["revision"] = result!.etag?.slice(1, -1);
+        execution = own;
+      } else {
+        previous = execution = result!.execution ?? undefined;
+        copy = undefined;
+      }
+      if (execution) this.#resolve(items[i]!, execution);
+      else unsettled.push([items[i]!, result]);
+    }
+    return unsettled;
+  }
+
+  /** Rejects the items whose own error is final, and returns those to send again. */
+  async #afterRejections(lane: Lane, unsettled: [Pending, ItemResult][]): Promise<Pending[]> {
     const again: Pending[] = [];
     let pause: number | undefined;
-    items.forEach((item, i) => {
-      const { execution_id, execution, result } = (results[i] ?? {}) as Partial<SubmitResult> & { execution?: unknown };
-      if (result?.problem) {
-        const error = errorOf(lane.path, result.status, relativeToItem(result.problem));
-        if (error instanceof Unavailable) pause ??= lane.backoff.next();
-        if (error instanceof Unavailable && performance.now() + (pause ?? 0) < item.deadline) again.push(item);
-        else this.#reject(item, error);
-      } else if (typeof execution_id === "string" && (lane.isMinimal || execution)) {
-        this.#resolve(item, lane.isMinimal ? { execution_id } : execution);
-      } else {
+    for (const [item, { result } = {}] of unsettled) {
+      if (!result?.problem) {
         again.push(...alone([item]));
+        continue;
       }
-    });
+      const error = errorOf(lane.path, result.status, relativeToItem(result.problem));
+      if (error instanceof Unavailable) pause ??= lane.backoff.next();
+      if (error instanceof Unavailable && performance.now() + (pause ?? 0) < item.tick.deadline) again.push(item);
+      else this.#reject(item, error);
+    }
     if (pause === undefined) lane.backoff.failures = 0;
     else if (again.length > 0) await new Promise((resume) => setTimeout(resume, pause));
     return again;
@@ -221,7 +291,7 @@ export class Batcher {
     }
     // The request ended at the earliest deadline among its items. Those that joined much later still have time.
     const hasTime = (item: Pending): boolean =>
-      error instanceof Unavailable && item.deadline > deadline + this.#timeout / 10;
+      error instanceof Unavailable && item.tick.deadline > deadline + this.#timeout / 10;
     for (const item of items) if (!hasTime(item)) this.#reject(item, error);
     return items.filter(hasTime);
   }

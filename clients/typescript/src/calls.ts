@@ -3072,6 +3072,7 @@ export interface SubmitExecution {
 
 /** The result of one submission in a batch. */
 export interface SubmitResult {
+  like_previous?: boolean | null;
   /** The execution's `ETag`. Present together with `execution`. */
   etag?: string | null;
   /** The response body that the item would have received alone. Present only with `Prefer: return=representation`. */

@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 
 import { Batcher } from "./batching.js";
-import { Calls, type CallParts } from "./calls.js";
+import { Calls, type CallParts, type Execution, type SubmitExecution } from "./calls.js";
 import { Connection } from "./connection.js";
 import { notPunctual } from "./errors.js";
 import { encode, isObject } from "./json.js";
@@ -11,6 +11,17 @@ import type { ClientOptions } from "./settings.js";
 const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions$/;
 /** Other keys could be read differently in a header and in a JSON body. */
 const PORTABLE_KEY = /^[!-~]+$/;
+
+/** The headers of most enqueues. Recognising the object is cheaper than reading it. */
+export const MINIMAL: Readonly<Record<string, string>> = Object.freeze({ prefer: "return=minimal" });
+
+let latest = { tenant: "default", path: "/v1/tenants/default/executions" };
+
+/** Returns the same string for as long as the tenant is the same, which makes comparing and hashing it free. */
+export function submissionPath(tenant: string): string {
+  if (tenant !== latest.tenant) latest = { tenant, path: `/v1/tenants/${encodeURIComponent(tenant)}/executions` };
+  return latest.path;
+}
 
 /** The parts of a request beside its method and path. */
 export interface RequestParts extends CallParts {
@@ -42,7 +53,7 @@ export class Client extends Calls {
   call<T>(method: string, path: string, parts: RequestParts = {}, onceWithin?: number): Promise<T> {
     // Not an async function, which would add two promises to every submission.
     try {
-      const isSubmission = method === "POST" && onceWithin === undefined && SUBMISSION_PATH.test(path);
+      const isSubmission = method === "POST" && onceWithin === undefined && isSubmissionPath(path);
       return ((isSubmission && this.#submit(path, parts)) ||
         this.#request(method, path, parts, onceWithin)) as Promise<T>;
     } catch (error) {
@@ -50,9 +61,20 @@ export class Client extends Calls {
     }
   }
 
+  /** Submits one execution. Concurrent calls share requests. */
+  override submitExecution(
+    tenant: string,
+    body: SubmitExecution,
+    options?: Parameters<Calls["submitExecution"]>[2],
+  ): Promise<Execution> {
+    return options ? super.submitExecution(tenant, body, options) : this.call("POST", submissionPath(tenant), { body });
+  }
+
   /** Returns nothing if the submission has an option that a batch cannot carry for one item. */
   #submit(path: string, { body, query, headers, signal }: RequestParts): Promise<unknown> | undefined {
     if (signal || !isObject(body)) return undefined;
+    if (!query && (!headers || headers === MINIMAL))
+      return this.#batcher.submit(path, encode(body), undefined, headers === MINIMAL, undefined);
     for (const name in query) if (((query as Record<string, unknown>)[name] ?? null) !== null) return undefined;
     let key: string | undefined;
     let traceparent: string | undefined;
@@ -101,6 +123,10 @@ export class Client extends Calls {
     }
     return value;
   }
+}
+
+function isSubmissionPath(path: string): boolean {
+  return (path === latest.path && latest.tenant !== "") || SUBMISSION_PATH.test(path);
 }
 
 /** For requests that would lose work if another service's JSON counted as success: a field that the response always has. */

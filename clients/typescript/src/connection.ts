@@ -35,6 +35,7 @@ export class Connection {
   /** Where requests go: one of `servers`, or the leader. */
   #current: string;
   #index = 0;
+  #latest: { own: Record<string, string>; all: Record<string, string> } | undefined;
 
   constructor(options: ClientOptions) {
     this.servers = serversOf(options);
@@ -48,17 +49,16 @@ export class Connection {
 
   /** Returns the decoded body of the response. */
   async send(request: HttpRequest, { deadline, wait = 0, once = false }: Timing): Promise<unknown> {
-    const headers = { ...this.#headers, ...request.headers };
-    if (this.#headers["authorization"]) headers["authorization"] = this.#headers["authorization"];
-    if (request.body !== undefined) headers["content-type"] = "application/json";
-    const backoff = new Backoff();
+    const { method, target, body, signal } = request;
+    const complete = { method, target, headers: this.#headersOf(request), body, signal };
+    let backoff: Backoff | undefined;
     for (let failedNodes = 0; ;) {
       request.signal?.throwIfAborted();
       const origin = this.#current;
       const timeout = Math.max(Math.min(deadline - performance.now(), wait + ATTEMPT_MS), 10);
       let response: HttpResponse | undefined;
       try {
-        response = await this.#transport(origin, { ...request, headers }, timeout);
+        response = await this.#transport(origin, complete, timeout);
         const value = valueOf(origin, request, response);
         const leader = response.header("x-leader");
         if (leader && this.#followsLeader) this.#follow(leader, origin);
@@ -74,13 +74,24 @@ export class Connection {
         let pause = 0;
         if (!error.elsewhere || failedNodes >= this.servers.length) {
           failedNodes = 0;
-          pause = backoff.next(error.retryAfter);
+          pause = (backoff ??= new Backoff()).next(error.retryAfter);
         }
         if (performance.now() + pause >= deadline) throw error;
         // An abort ends the pause early and is thrown at the top of the loop.
         await sleep(pause, undefined, { signal: request.signal }).catch(() => undefined);
       }
     }
+  }
+
+  /** Batches pass the same object each time and get the same one back, so the transport can reuse its encoding. */
+  #headersOf({ headers: own, body }: HttpRequest): Record<string, string> {
+    if (own === this.#latest?.own && body !== undefined) return this.#latest.all;
+    const all = { ...this.#headers, ...own };
+    if (this.#headers["authorization"]) all["authorization"] = this.#headers["authorization"];
+    if (body === undefined) return all;
+    all["content-type"] = "application/json";
+    this.#latest = { own, all };
+    return all;
   }
 
   #leave(origin: string): void {

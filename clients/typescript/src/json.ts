@@ -5,6 +5,8 @@ const DEPTH_MAX = 64;
 /** Stands in for a bigint while the built-in codec runs. It is random, so no user string starts with it. */
 let marker: string | undefined;
 
+/** Spelled out, so that the engine can skip ahead through the text. That makes it a cheap first test. */
+const SIXTEEN_DIGITS = new RegExp("\\d".repeat(16));
 const LONG_NUMBER = /(?:^|[\s:,[-])\d{16}/;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 const LONG_INTEGER = /^-?\d{16,}$/;
@@ -24,7 +26,7 @@ export function encode(value: unknown): string {
 
 /** `JSON.parse` that returns a bigint for an integer that a number would change. */
 export function decode(text: string): unknown {
-  if (!LONG_NUMBER.test(text)) return JSON.parse(text);
+  if (!SIXTEEN_DIGITS.test(text) || !LONG_NUMBER.test(text)) return JSON.parse(text);
   const mark = (marker ??= randomUUID());
   const marked = text.replace(STRING_OR_NUMBER, (token) => (needsBigInt(token) ? `"${mark}${token}"` : token));
   if (marked.length === text.length) return JSON.parse(text);
@@ -68,6 +70,19 @@ function depthOf(text: string): number {
     else if (character === "]" || character === "}") depth--;
   }
   return deepest;
+}
+
+/** Returns a function that makes deep copies of a decoded value, several times faster than decoding it again. */
+export function copierOf(value: object): () => Record<string, unknown> {
+  const original = value as Record<string, unknown>;
+  const names = Object.keys(original).filter((name) => isObject(original[name]));
+  const copiers = names.map((name) => copierOf(original[name] as object));
+  const list = Array.isArray(value) ? value : undefined;
+  return () => {
+    const copy = (list ? list.slice() : { ...original }) as Record<string, unknown>;
+    for (let i = 0; i < names.length; i++) copy[names[i]!] = copiers[i]!();
+    return copy;
+  };
 }
 
 /** Whether a decoded value is an object or an array. */

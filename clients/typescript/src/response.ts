@@ -2,7 +2,7 @@
 
 const HEAD_BYTES_MAX = 64 << 10;
 const BODY_BYTES_MAX = 256 << 20;
-const STATUS_LINE = /^HTTP\/1\.([01]) (\d{3})[ \r]/;
+const STATUS_LINE = /^HTTP\/1\.([01]) (\d{3})(?:[ \r]|$)/;
 const CHUNK_SIZE = /^([\da-f]{1,8})[ \t]*(;.*)?$/i;
 const NOTHING: Buffer = Buffer.alloc(0);
 
@@ -13,7 +13,9 @@ export class ResponseParser {
   /** Whether the connection can carry another request. */
   isReusable = false;
   readonly #hasNoBody: boolean;
-  readonly #headers = new Map<string, string>();
+  #head = "";
+  /** For finding names. Lower-casing Latin-1 text keeps every position. */
+  #lowerHead = "";
   readonly #body: Buffer[] = [];
   #bodyBytes = 0;
   #state: State = "head";
@@ -31,7 +33,14 @@ export class ResponseParser {
 
   /** `name` is in lower case. */
   header(name: string): string | undefined {
-    return this.#headers.get(name);
+    const start = `\r\n${name}:`;
+    let values: string | undefined;
+    for (let at = this.#lowerHead.indexOf(start); at >= 0; at = this.#lowerHead.indexOf(start, at + 1)) {
+      const end = this.#head.indexOf("\r\n", at + 1);
+      const value = this.#head.slice(at + start.length, end < 0 ? undefined : end).trim();
+      values = values === undefined || values === value ? value : `${values}, ${value}`;
+    }
+    return values;
   }
 
   /** Returns whether the response is complete. Throws if it is malformed or too large. */
@@ -88,18 +97,15 @@ export class ResponseParser {
   }
 
   #parseHead(head: string): void {
-    const [, minorVersion, status] = STATUS_LINE.exec(`${head.slice(0, 13)}\r`) ?? [];
-    if (status === undefined) throw new Error("the response is not HTTP; check the port, and http:// or https://");
-    this.status = Number(status);
+    const line = STATUS_LINE.exec(head);
+    if (!line) throw new Error("the response is not HTTP; check the port, and http:// or https://");
+    this.status = Number(line[2]);
     if (this.status < 200) return; // An interim response, which the real one follows.
-    for (const line of head.split("\r\n").slice(1)) {
-      const colon = line.indexOf(":");
-      const name = line.slice(0, colon).toLowerCase();
-      const [earlier, value] = [this.#headers.get(name), line.slice(colon + 1).trim()];
-      this.#headers.set(name, earlier === undefined || earlier === value ? value : `${earlier}, ${value}`);
-    }
-    this.isReusable = minorVersion === "1" && !/\bclose\b/i.test(this.header("connection") ?? "");
-    const [length, encoding] = [this.header("content-length"), this.header("transfer-encoding")];
+    this.#head = head;
+    this.#lowerHead = head.toLowerCase();
+    this.isReusable = line[1] === "1" && !/\bclose\b/i.test(this.header("connection") ?? "");
+    const length = this.header("content-length");
+    const encoding = this.header("transfer-encoding");
     if (this.#hasNoBody || this.status === 204 || this.status === 304) {
       this.#state = "done";
     } else if (encoding !== undefined) {

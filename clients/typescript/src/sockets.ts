@@ -13,6 +13,7 @@ import type { HttpRequest, HttpResponse } from "./transport.js";
 /** Shorter than the idle timeout of the server (90 s) and of common load balancers (60 s). */
 const IDLE_MS = 30_000;
 const IDLE_SOCKETS_MAX = 256;
+const TIMER_MS_MAX = 2 ** 31 - 1;
 const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 const FIELD_VALUE = /^[\t\x20-\x7e\x80-\xff]*$/;
 
@@ -27,30 +28,71 @@ export function poolFor(origin: string, authorities: string | undefined): Pool {
   return pool;
 }
 
+interface Exchange {
+  readonly parser: ResponseParser;
+  readonly deadline: number;
+  finish(error?: unknown): void;
+  abort(): void;
+}
+
+/** All sockets read into this buffer, which bypasses Node's streams. A read is copied before the next one starts. */
+const received = Buffer.allocUnsafeSlow(64 << 10);
+
 class Link {
   readonly socket: net.Socket;
   idleSince = 0;
   /** The request in flight. */
-  exchange: { parser: ResponseParser; finish(error?: unknown): void } | undefined;
+  exchange: Exchange | undefined;
+  #timer: NodeJS.Timeout | undefined;
+  #timerAt = 0;
 
-  constructor(socket: net.Socket) {
+  constructor(connect: (onread: net.OnReadOpts) => net.Socket) {
+    const socket = connect({ buffer: received, callback: (length) => this.#read(length) });
     this.socket = socket;
-    socket.on("data", (bytes: Buffer) => {
-      try {
-        // Bytes that no request asked for would be taken for the next response.
-        if (!this.exchange) socket.destroy();
-        else if (this.exchange.parser.push(bytes)) this.exchange.finish();
-      } catch (error) {
-        this.exchange?.finish(error);
-      }
-    });
+    // For runtimes that ignore `onread`.
+    socket.on("data", (bytes: Buffer) => this.#parse(bytes));
     const closed = (): Error => new Error("the connection was closed before the response was complete");
     socket.on("error", (error) => this.exchange?.finish(error));
     socket.on("end", () => {
       this.exchange?.finish(this.exchange.parser.endsAtClose ? undefined : closed());
       socket.destroy();
     });
-    socket.on("close", () => this.exchange?.finish(closed()));
+    socket.on("close", () => {
+      clearTimeout(this.#timer);
+      this.exchange?.finish(closed());
+    });
+  }
+
+  /** Aborts the exchange at its deadline. One timer serves many requests, because each new timer is expensive. */
+  watch(now: number): void {
+    const deadline = this.exchange?.deadline;
+    if (deadline === undefined || (now < this.#timerAt && this.#timerAt <= deadline)) return;
+    if (now >= deadline) return this.exchange?.abort();
+    clearTimeout(this.#timer);
+    this.#timerAt = deadline;
+    const ring = (): void => {
+      this.#timerAt = 0;
+      this.watch(performance.now());
+    };
+    // While a request is in flight, its socket keeps the process alive.
+    this.#timer = setTimeout(ring, Math.min(Math.ceil(deadline - now), TIMER_MS_MAX)).unref();
+  }
+
+  #read(length: number): true {
+    const bytes = Buffer.allocUnsafe(length);
+    received.copy(bytes, 0, 0, length);
+    this.#parse(bytes);
+    return true;
+  }
+
+  #parse(bytes: Buffer): void {
+    try {
+      // Bytes that no request asked for would be taken for the next response.
+      if (!this.exchange) this.socket.destroy();
+      else if (this.exchange.parser.push(bytes)) this.exchange.finish();
+    } catch (error) {
+      this.exchange?.finish(error);
+    }
   }
 }
 
@@ -59,6 +101,8 @@ class Pool {
   readonly #authorities: string | undefined;
   /** The most recently used one is last. */
   readonly #idle: Link[] = [];
+  /** Batches repeat their target and their headers object. */
+  #latest: { method: string; target: string; headers: object; head: string } | undefined;
 
   constructor(url: URL, authorities: string | undefined) {
     this.#url = url;
@@ -69,11 +113,11 @@ class Pool {
   send(request: HttpRequest, timeout: number): Promise<HttpResponse> {
     const bytes = this.#encode(request);
     return new Promise((resolve, reject) => {
-      const link = this.#take();
+      const now = performance.now();
+      const link = this.#take(now);
       const parser = new ResponseParser(request.method);
       const finish = (error?: unknown): void => {
         link.exchange = undefined;
-        clearTimeout(timer);
         request.signal?.removeEventListener("abort", abort);
         // A server may respond before it has read the whole request.
         if (error || !parser.isReusable || link.socket.writableLength > 0) link.socket.destroy();
@@ -82,14 +126,27 @@ class Pool {
         else resolve(parser);
       };
       const abort = (): void => finish(new Error(`no response within ${Math.round(timeout)} ms`));
-      const timer = setTimeout(abort, timeout);
       request.signal?.addEventListener("abort", abort);
-      link.exchange = { parser, finish };
-      link.socket.write(bytes);
+      link.exchange = { parser, deadline: now + timeout, finish, abort };
+      link.socket.write(bytes, "latin1");
+      link.watch(now);
     });
   }
 
-  #encode({ method, target, headers, body = "" }: HttpRequest): Buffer {
+  #encode({ method, target, headers, body = "" }: HttpRequest): Buffer | string {
+    let latest = this.#latest;
+    if (latest?.headers !== headers || latest.target !== target || latest.method !== method)
+      latest = this.#latest = { method, target, headers, head: this.#headOf(method, target, headers) };
+    const length = Buffer.byteLength(body);
+    const head = latest.head + (length > 0 || method.startsWith("P") ? `content-length: ${length}\r\n\r\n` : "\r\n");
+    // An ASCII body is also Latin-1, like the head, and Node.js writes such a string without allocating a buffer.
+    if (length === body.length) return head + body;
+    const bytes = Buffer.allocUnsafe(head.length + length);
+    bytes.write(body, bytes.write(head, "latin1"));
+    return bytes;
+  }
+
+  #headOf(method: string, target: string, headers: Record<string, string>): string {
     if (!TOKEN.test(method) || !/^\/[!-~]*$/.test(target))
       throw new TypeError(`invalid method or path: ${method} ${target}`);
     let head = `${method} ${target} HTTP/1.1\r\nhost: ${this.#url.host}\r\n`;
@@ -98,16 +155,12 @@ class Pool {
         throw new TypeError(`the header ${name} has a character that HTTP does not allow`);
       if (name !== "host" && name !== "content-length" && name !== "transfer-encoding") head += `${name}: ${value}\r\n`;
     }
-    const length = Buffer.byteLength(body);
-    head += length > 0 || method.startsWith("P") ? `content-length: ${length}\r\n\r\n` : "\r\n";
-    const bytes = Buffer.allocUnsafe(head.length + length);
-    bytes.write(body, bytes.write(head, "latin1"));
-    return bytes;
+    return head;
   }
 
-  #take(): Link {
+  #take(now: number): Link {
     for (let link = this.#idle.pop(); link; link = this.#idle.pop()) {
-      if (link.socket.destroyed || performance.now() - link.idleSince > IDLE_MS) {
+      if (link.socket.destroyed || now - link.idleSince > IDLE_MS) {
         link.socket.destroy();
       } else {
         link.socket.ref();
@@ -118,8 +171,11 @@ class Pool {
     const isSecure = this.#url.protocol === "https:";
     const address = { host, port: Number(this.#url.port || (isSecure ? 443 : 80)) };
     const servername = net.isIP(host) ? undefined : host;
-    const socket = isSecure ? tls.connect({ ...address, servername, ca: this.#authorities }) : net.connect(address);
-    return new Link(socket.setNoDelay());
+    return new Link((onread) => {
+      const options = { ...address, onread };
+      const socket = isSecure ? tls.connect({ ...options, servername, ca: this.#authorities }) : net.connect(options);
+      return socket.setNoDelay();
+    });
   }
 
   #release(link: Link): void {

@@ -1,6 +1,6 @@
 /** A task ties a name to its argument type, default options and handler. Middleware wraps its enqueues and runs. */
 import type { SubmitExecution } from "./calls.js";
-import type { Client } from "./client.js";
+import { MINIMAL, submissionPath, type Client } from "./client.js";
 import { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
@@ -42,6 +42,9 @@ export class Task<Args = void, Result = unknown> {
   readonly #host: TaskHost;
   readonly #defaults: JobOptions;
   readonly #schema: StandardSchema | undefined;
+  readonly #toHandle = (response: { execution_id: string }): JobHandle<Result> => this.handle(response.execution_id);
+  /** The submission for the default options, without unset fields. */
+  #template: SubmitExecution | undefined;
 
   /** Use `app.task`. */
   constructor(host: TaskHost, name: string, defaults: JobOptions, schema: StandardSchema | undefined) {
@@ -52,8 +55,22 @@ export class Task<Args = void, Result = unknown> {
   }
 
   /** Resolves when the job is stored durably. Concurrent calls share requests, so `Promise.all` is the way to enqueue many. */
-  async enqueue(args: Args, options?: EnqueueOptions): Promise<JobHandle<Result>> {
+  enqueue(args: Args, options?: EnqueueOptions): Promise<JobHandle<Result>> {
     const payload = args ?? {};
+    const isPlain = !options && !this.#schema && this.#host.middleware.length === 0;
+    if (!isPlain || !this.#template || !isObject(payload) || Array.isArray(payload))
+      return this.#enqueue(payload, options);
+    // The common case avoids async functions, whose promises cost more than the rest of the call.
+    try {
+      const body = { ...this.#template };
+      body.payload = payload;
+      return this.#submit(body, MINIMAL);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  async #enqueue(payload: unknown, options: EnqueueOptions | undefined): Promise<JobHandle<Result>> {
     if (!isObject(payload) || Array.isArray(payload))
       throw new TypeError(`the arguments of task ${this.name} must be an object`);
     // The worker validates what arrives as JSON, so that is checked here too.
@@ -64,9 +81,10 @@ export class Task<Args = void, Result = unknown> {
       idempotencyKey: options?.idempotencyKey,
       traceparent: options?.traceparent,
     };
+    if (!options) this.#template ??= decode(encode({ ...enqueueing.submission, payload: {} })) as SubmitExecution;
     const from = (index: number): Promise<JobHandle> => {
       const middleware = this.#host.middleware[index];
-      if (!middleware) return this.#submit(enqueueing);
+      if (!middleware) return this.#submit(enqueueing.submission, headersOf(enqueueing));
       return middleware.enqueue ? middleware.enqueue(enqueueing, () => from(index + 1)) : from(index + 1);
     };
     return (await from(0)) as JobHandle<Result>;
@@ -77,13 +95,14 @@ export class Task<Args = void, Result = unknown> {
     return new JobHandle(this.#host.client, this.#host.tenant, id);
   }
 
-  async #submit({ submission, idempotencyKey, traceparent }: Enqueueing): Promise<JobHandle> {
-    const path = `/v1/tenants/${encodeURIComponent(this.#host.tenant)}/executions`;
-    const headers = { prefer: "return=minimal", "idempotency-key": idempotencyKey, traceparent };
-    const { execution_id } = await this.#host.client.call<{ execution_id: string }>("POST", path, {
-      body: submission,
-      headers,
-    });
-    return this.handle(execution_id);
+  #submit(body: SubmitExecution, headers: Record<string, string | undefined>): Promise<JobHandle<Result>> {
+    const { client, tenant } = this.#host;
+    return client.call<{ execution_id: string }>("POST", submissionPath(tenant), { body, headers }).then(this.#toHandle);
   }
+}
+
+function headersOf({ idempotencyKey, traceparent }: Enqueueing): Record<string, string | undefined> {
+  return idempotencyKey || traceparent
+    ? { prefer: "return=minimal", "idempotency-key": idempotencyKey, traceparent }
+    : MINIMAL;
 }

@@ -44,7 +44,8 @@ function fetchTransport(send: typeof fetch): Transport {
     try {
       const response = await send(origin + target, {
         method,
-        headers,
+        // A custom function may modify them.
+        headers: { ...headers },
         body,
         redirect: "manual",
         signal: controller.signal,
