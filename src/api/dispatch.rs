@@ -374,7 +374,7 @@ impl Api {
             Some(url) if !url.is_empty() => url.to_owned(),
             _ => leader.to_string(),
         };
-        Ok(reply.with("x-leader", name))
+        Ok(self.with_leader_id(reply.with("x-leader", name), status.term))
     }
 
     fn no_leader(&self) -> Error {

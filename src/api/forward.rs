@@ -15,6 +15,7 @@ use crate::Api;
 use crate::access::{self, Credential};
 use crate::call::Request;
 use crate::dispatch::Origin;
+use crate::idempotency::fingerprint;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use punctual_base::framing::bincode;
@@ -171,6 +172,21 @@ impl ForwardHandler for Forwarded {
             };
             encode_reply(&api.answer(request, Origin::Peer).await)
         })
+    }
+}
+
+impl Api {
+    /// Adds `X-Leader-Id`, which differs between clusters and between terms, unless the cluster has no id yet.
+    ///
+    /// Behind a proxy or a tunnel, the address in `X-Leader` may lead to another cluster. A forwarded response and the leader's
+    /// own `/readyz` carry the same value, so a client can check the address before it sends its token there.
+    pub(crate) fn with_leader_id(&self, reply: Reply, term: u64) -> Reply {
+        let cluster = self.replica.resident().cluster.id;
+        if cluster == 0 {
+            return reply;
+        }
+        let id = fingerprint(format!("leader {cluster} {term}").as_bytes());
+        reply.with("x-leader-id", format!("{id:016x}"))
     }
 }
 

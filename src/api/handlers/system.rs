@@ -154,7 +154,11 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         };
         checks.push(check("clock", clock.confirmed, detail));
     }
-    health_reply(checks)
+    let reply = health_reply(checks)?;
+    Ok(match status.is_leader() {
+        true => api.with_leader_id(reply, status.term),
+        false => reply,
+    })
 }
 
 fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {

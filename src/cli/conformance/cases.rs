@@ -62,6 +62,12 @@ pub(super) enum Reply {
     Busy(u16),
     /// The connection ends without an answer, and nothing was done.
     HangUp,
+    /// A proxy redirects to its login page, and nothing was done.
+    Redirect,
+    /// A proxy responds 200 with JSON of its own, and nothing was done.
+    Foreign,
+    /// 422: the request is invalid, and repeating it cannot help.
+    Invalid,
 }
 
 /// What the worker is given to do.
@@ -95,17 +101,24 @@ pub(super) enum Step {
     Silence(Call, u64),
     /// From now on every renewal is answered so.
     Renewals(Reply),
+    /// The first value that the worker sends in this field of a lease is invalid. Every request with that value gets 422.
+    Rejects(&'static str),
     /// The node that was asked last is gone.
     NodeDies,
     /// The worker gets SIGTERM.
     Terminate,
     /// The worker's process ends.
     Exit,
+    /// The worker's process ends with a status other than 0.
+    ExitWithError,
 }
 
 use Call::{Claim, Completion, Failure, Freed, Renewal, Report, SameClaim, SignOff};
-use Reply::{Busy, Cancel, Drain, Grant, GrantLate, GrantLost, HangUp, LeaseLost, Usual};
-use Step::{Exit, NodeDies, On, Renewals, Silence, Terminate};
+use Reply::{
+    Busy, Cancel, Drain, Foreign, Grant, GrantLate, GrantLost, HangUp, Invalid, LeaseLost,
+    Redirect, Usual,
+};
+use Step::{Exit, ExitWithError, NodeDies, On, Rejects, Renewals, Silence, Terminate};
 
 /// A case: its name, what is expected of the worker, and the steps that show it.
 pub(super) struct Case {
@@ -174,6 +187,48 @@ pub(super) const CASES: &[Case] = &[
             soon(Completion, HangUp),
             soon(Completion, Usual),
         ],
+    },
+    Case {
+        name: "redirect",
+        expected: "A report that gets a redirect does not count as delivered, and is repeated.",
+        steps: &[
+            first(Grant(job(0))),
+            soon(Completion, Redirect),
+            soon(Completion, Usual),
+        ],
+    },
+    Case {
+        name: "foreign-200",
+        expected: "A report that gets a 200 without its results does not count as delivered, and is repeated.",
+        steps: &[
+            first(Grant(job(0))),
+            soon(Completion, Foreign),
+            soon(Completion, Usual),
+        ],
+    },
+    Case {
+        name: "bad-result",
+        expected: "A job whose result is rejected is still reported as complete, without that result.",
+        steps: &[
+            Rejects("result"),
+            first(Grant(job(0))),
+            soon(Completion, Usual),
+        ],
+    },
+    Case {
+        name: "bad-progress",
+        expected: "A lease whose progress value is rejected is still renewed, without that value.",
+        steps: &[
+            Rejects("progress"),
+            first(Grant(job(LEASE_MS))),
+            soon(Renewal, Usual),
+            soon(Completion, Usual),
+        ],
+    },
+    Case {
+        name: "bad-claim",
+        expected: "A worker whose claim is rejected as invalid exits with an error instead of idling.",
+        steps: &[first(Invalid), ExitWithError],
     },
     Case {
         name: "busy-claim",

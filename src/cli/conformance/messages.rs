@@ -74,8 +74,8 @@ pub(super) fn done(after: Duration, body: Value) -> Answer {
 
 pub(super) fn problem(status: u16, code: &str) -> Answer {
     let body = json!({
-        "type": "about:blank", "status": status, "code": code, "title": code, "detail": "as the case wants it",
-        "retryable": status != 404,
+        "type": "about:blank", "status": status, "code": code, "title": code, "detail": "the test case asks for this error",
+        "retryable": !matches!(status, 404 | 422),
     });
     Answer::Json {
         after: Duration::ZERO,

@@ -4,7 +4,7 @@
 //! over counts for nothing, a request id is used again only for a claim that had no answer, and nobody claims while draining.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill, killpg};
@@ -45,6 +45,8 @@ struct Play {
     lost_claim: Option<(String, usize)>,
     answered: BTreeSet<String>,
     renewals: Reply,
+    /// The field whose first value is invalid, and that value once the worker has sent it.
+    rejected: Option<(&'static str, Option<Value>)>,
     asked_last: usize,
     dead: Option<usize>,
     draining_since: Option<Instant>,
@@ -55,7 +57,7 @@ enum Seen {
     /// The call that was wanted.
     Call,
     /// The end of the worker's process.
-    End(String),
+    End(ExitStatus),
     /// The end of the time.
     Nothing,
 }
@@ -78,6 +80,7 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
         lost_claim: None,
         answered: BTreeSet::new(),
         renewals: Reply::Usual,
+        rejected: None,
         asked_last: 0,
         dead: None,
         draining_since: None,
@@ -139,6 +142,10 @@ impl Play {
                 self.renewals = reply;
                 Ok(())
             }
+            Step::Rejects(field) => {
+                self.rejected = Some((field, None));
+                Ok(())
+            }
             Step::NodeDies => {
                 self.dead = Some(self.asked_last);
                 Ok(())
@@ -152,9 +159,14 @@ impl Play {
                     _ => Err("it had ended by itself".into()),
                 }
             }
-            Step::Exit => {
+            Step::Exit | Step::ExitWithError => {
                 let limit = Instant::now() + Duration::from_secs(6);
                 match self.until(limit, worker, None).await? {
+                    Seen::End(status)
+                        if status.success() && matches!(step, Step::ExitWithError) =>
+                    {
+                        Err("it exited with status 0".into())
+                    }
                     Seen::End(_) => Ok(()),
                     _ => Err("it did not end within 6000 ms".into()),
                 }
@@ -174,7 +186,7 @@ impl Play {
                 biased;
                 Some(request) = self.requests.recv() => request,
                 status = worker.wait() => {
-                    return Ok(Seen::End(status.map(|s| s.to_string()).unwrap_or_default()));
+                    return Ok(Seen::End(status.unwrap_or_default()));
                 }
                 () = sleep_until(limit) => return Ok(Seen::Nothing),
             };
@@ -184,6 +196,10 @@ impl Play {
                 continue;
             }
             self.asked_last = request.node;
+            if self.has_rejected_value(&request) {
+                let _gone = request.answer.send(problem(422, "invalid_request"));
+                continue;
+            }
             let calls = self.calls(&request);
             let is_wanted = wanted.filter(|(call, _)| calls.contains(call));
             let usual = match calls.contains(&Call::Renewal) {
@@ -196,6 +212,19 @@ impl Play {
                 return Ok(Seen::Call);
             }
         }
+    }
+
+    fn has_rejected_value(&mut self, request: &Request) -> bool {
+        let Some((field, rejected)) = &mut self.rejected else {
+            return false;
+        };
+        let leases = items(request, "leases")
+            .into_iter()
+            .chain(items(request, "reports"));
+        let mut values = leases
+            .filter_map(|item| item.get(*field))
+            .filter(|value| !value.is_null());
+        values.any(|value| rejected.get_or_insert_with(|| value.clone()) == value)
     }
 
     /// What a request is; a report on a lease that is over is nothing.
@@ -237,6 +266,11 @@ impl Play {
         match reply {
             Reply::HangUp => return Ok(Answer::HangUp),
             Reply::Busy(status) => return Ok(problem(status, "busy")),
+            Reply::Invalid => return Ok(problem(422, "invalid_request")),
+            Reply::Redirect => return Ok(Answer::Redirect),
+            Reply::Foreign => {
+                return Ok(done(Duration::ZERO, json!({"message": "Please sign in."})));
+            }
             _ => {}
         }
         let results = match request.path.ends_with("leases:renew") {

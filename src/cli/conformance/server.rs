@@ -8,7 +8,7 @@ use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use futures::stream;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -31,6 +31,8 @@ pub(super) enum Answer {
         body: serde_json::Value,
     },
     HangUp,
+    /// 302 to a login page.
+    Redirect,
 }
 
 #[derive(Clone)]
@@ -68,13 +70,16 @@ async fn pass_on(State(node): State<Node>, method: Method, uri: Uri, body: Bytes
     };
     // If nobody plays any more, there is no answer either.
     let _sent = node.requests.send(request).await;
-    let Ok(Answer::Json {
-        after,
-        status,
-        body,
-    }) = answered.await
-    else {
-        return broken();
+    let (after, status, body) = match answered.await {
+        Ok(Answer::Json {
+            after,
+            status,
+            body,
+        }) => (after, status, body),
+        Ok(Answer::Redirect) => {
+            return (StatusCode::FOUND, [("location", "/login")]).into_response();
+        }
+        Ok(Answer::HangUp) | Err(_) => return broken(),
     };
     tokio::time::sleep(after).await;
     let mut response = Response::new(Body::from(body.to_string()));
@@ -86,7 +91,7 @@ async fn pass_on(State(node): State<Node>, method: Method, uri: Uri, body: Bytes
         "application/problem+json"
     };
     headers.insert("content-type", axum::http::HeaderValue::from_static(json));
-    if status >= 400 {
+    if status >= 400 && status != 422 {
         headers.insert("retry-after", axum::http::HeaderValue::from_static("1"));
     }
     response
