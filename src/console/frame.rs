@@ -151,6 +151,10 @@ impl Frame {
         show::local(text)
     }
 
+    pub(crate) fn prose(&self, text: &str) -> String {
+        show::prose(text)
+    }
+
     pub(crate) fn number(&self, number: &u64) -> String {
         show::grouped(*number)
     }

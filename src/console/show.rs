@@ -73,6 +73,19 @@ pub(crate) fn local(text: &str) -> String {
     }
 }
 
+/// A sentence from the API, with its timestamps written as everywhere else in the console.
+pub(crate) fn prose(text: &str) -> String {
+    let word = |word: &str| {
+        let (stamp, rest) = word.split_at(word.find('Z')? + 1);
+        Timestamp::parse_rfc3339(stamp)?;
+        Some(format!("{}{rest}", stamp.get(..19)?.replace('T', " ")))
+    };
+    let words = text.split_inclusive(' ');
+    words
+        .map(|it| word(it).unwrap_or_else(|| it.to_owned()))
+        .collect()
+}
+
 /// How far away something is: `in 20 s`, `3 m ago`.
 struct Away(Millis, bool);
 

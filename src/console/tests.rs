@@ -47,6 +47,10 @@ fn times_are_near_or_dates() {
         show::local("2026-12-23T02:30:00+01:00[Europe/Berlin]"),
         "Wed 2026-12-23 02:30:00"
     );
+    assert_eq!(
+        show::prose("Zoë's since 2026-12-26T11:57:00.047Z, as attempt 3"),
+        "Zoë's since 2026-12-26 11:57:00, as attempt 3"
+    );
     let lengths = [7, 1_940, 200_000, 7_260_000].map(show::measured);
     assert_eq!(lengths, ["7 ms", "1.9 s", "3 m 20 s", "2 h 1 m"]);
     assert_eq!(

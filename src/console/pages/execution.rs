@@ -87,11 +87,9 @@ struct Row<'a> {
 }
 
 impl Page<'_> {
-    /// The latest attempt with an error, unless the execution succeeded after all.
+    /// The latest attempt, if it has an error. Earlier errors are in the timeline.
     fn failure(&self) -> Option<&Attempt> {
-        let mut attempts = self.it.attempts.iter().rev();
-        let failed = attempts.find(|attempt| !attempt.error.is_null());
-        failed.filter(|_| self.it.state != ExecutionState::Succeeded)
+        self.it.attempts.last().filter(|last| !last.error.is_null())
     }
 
     fn timeline(&self) -> Vec<Row<'_>> {

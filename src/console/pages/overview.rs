@@ -4,7 +4,7 @@ use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_base::width;
 use punctual_wire::{
-    Activity, Cluster, Concern, ConcernObject, Instant, Overview, TenantUsage, Upcoming,
+    Activity, Cluster, Concern, ConcernObject, Instant, Overview, TenantUsage, Token, Upcoming,
     UpcomingOccurrences,
 };
 
@@ -81,6 +81,13 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
 
 /// The schedules, open executions and running executions of these tenants together.
 async fn usage(visitor: &Visitor, tenants: &[String]) -> Option<[u64; 3]> {
+    if visitor.has_token() {
+        // Usage counts all queues, so it would not match the lists of a token for some queues.
+        let own: Token = visitor.try_get("/v1/tokens:self", &[]).await?;
+        if own.queues.is_some() {
+            return None;
+        }
+    }
     let [mut schedules, mut open, mut running] = [0; 3];
     for tenant in tenants {
         let usage: TenantUsage = visitor.try_get(&of_tenant(tenant, "usage"), &[]).await?;
