@@ -10,12 +10,12 @@ async function followLog(log, status) {
   const show = (text, className = '') => {
     if (status.textContent !== text) Object.assign(status, { textContent: text, className });
   };
+  let hasMore = 'more' in log.dataset;
   let characters = log.textContent.length;
   if (!/[?&](log=|attempt=all)/.test(location.search)) log.scrollTop = log.scrollHeight;
   if (log.dataset.next) show('Live', 'ok');
   while (log.dataset.next) {
-    await sleep(300);
-    // A browser has few connections to a host, and hidden tabs must not hold them.
+    await sleep(hasMore && !document.hidden ? 0 : 750);
     if (document.hidden) continue;
     try {
       const response = await fetch(log.dataset.next, { redirect: 'manual', signal: AbortSignal.timeout(30_000) });
@@ -32,11 +32,12 @@ async function followLog(log, status) {
         log.dataset.cut = 'Earlier output is in the download.';
       }
       if (isAtEnd) log.scrollTop = log.scrollHeight;
+      hasMore = 'more' in part.dataset;
       log.dataset.next = part.dataset.next ?? '';
       show('Live', 'ok');
     } catch {
       show('Reconnecting…');
-      await sleep(700);
+      hasMore = false;
     }
   }
   delete log.dataset.next;

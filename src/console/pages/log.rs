@@ -3,19 +3,7 @@
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
-#[derive(serde::Deserialize)]
-struct LogPage {
-    entries: Vec<LogEntry>,
-    next_cursor: String,
-    finished: bool,
-}
-#[derive(serde::Deserialize)]
-struct LogEntry {
-    attempt: u32,
-    offset: u64,
-    dropped_bytes: u64,
-    text: String,
-}
+use punctual_wire::LogPage;
 
 use super::{drawn, of_tenant};
 use crate::show::encoded;
@@ -24,8 +12,6 @@ use crate::visitor::{Refused, Visitor, problem};
 
 /// A page opens with this much of the end of the log.
 const TAIL_BYTES: &str = "65536";
-/// How long the script's request waits for output. It is below the read timeout of common proxies.
-const WAIT_MS: &str = "15000";
 
 /// One page of the log as HTML.
 #[derive(Template)]
@@ -34,6 +20,8 @@ pub(super) struct Log {
     html: String,
     /// The address of the part that follows; `None` if the log is complete.
     next: Option<String>,
+    /// The next part already has output.
+    has_more: bool,
     /// Earlier output of this attempt is not shown.
     pub(super) is_tail: bool,
     /// The address of the raw log.
@@ -87,6 +75,7 @@ impl Log {
         Ok(Self {
             html: terminal.into_html(),
             next: (!page.finished).then_some(next),
+            has_more: page.more,
             is_tail: first.is_some_and(|entry| entry.offset > entry.dropped_bytes),
             download: format!("{address}?attempt={attempt}"),
         })
@@ -97,11 +86,12 @@ fn api_path(tenant: &str, id: &str) -> String {
     of_tenant(tenant, &format!("executions/{}/logs", encoded(id)))
 }
 
-/// With a cursor, waits for the output after it. Without one, downloads the raw log.
+/// With a cursor, shows the output after it. Without one, downloads the raw log.
+///
+/// It does not wait for output: a page that waits would take one of the server's slots for short requests.
 pub(super) async fn page(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
     if let Some(cursor) = visitor.param("cursor") {
-        let query = [("cursor", cursor), ("wait_ms", WAIT_MS)];
-        return drawn(&Log::read(visitor, (tenant, id), &query).await?);
+        return drawn(&Log::read(visitor, (tenant, id), &[("cursor", cursor)]).await?);
     }
     let path = api_path(tenant, id) + ":download";
     let query = Vec::from_iter(visitor.param("attempt").map(|it| ("attempt", it)));
