@@ -51,6 +51,42 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     }
 }
 
+/// Reads a body of a released type that has gained the member `name`, which goes into `A`. A body without that member is
+/// parsed only once.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_extended<T: DeserializeOwned, A: DeserializeOwned + Default>(
+    bytes: &[u8],
+    name: &str,
+) -> Result<(T, A), Error> {
+    let error = match read(bytes) {
+        Ok(released) => return Ok((released, A::default())),
+        Err(error) => error,
+    };
+    let members = serde_json::from_slice::<MemberList<'_>>(bytes).map(|list| list.0);
+    let (added, released): (Vec<_>, Vec<_>) = members
+        .unwrap_or_default()
+        .into_iter()
+        .partition(|(key, _)| key == name);
+    if added.is_empty() {
+        return Err(error);
+    }
+    let object = |members: Vec<(String, &RawValue)>| {
+        let mut out = String::from("{");
+        for (key, value) in members {
+            out.extend((out.len() > 1).then_some(','));
+            push_name(&key, &mut out);
+            out.push_str(value.get());
+        }
+        out + "}"
+    };
+    Ok((
+        read(object(released).as_bytes())?,
+        read(object(added).as_bytes())?,
+    ))
+}
+
 /// Reads a body that may be left out; an empty one is `{}`.
 ///
 /// # Errors

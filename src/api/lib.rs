@@ -33,6 +33,7 @@ pub mod http_jobs;
 pub mod idempotency;
 pub mod issues;
 pub mod locks;
+mod logs;
 mod members;
 pub mod metrics;
 mod offload;
@@ -129,6 +130,7 @@ pub struct Api {
     metrics: Metrics,
     under_way: UnderWay,
     locks: Locks,
+    logs: logs::Logs,
     access: access::Notes,
     /// Places for backups on their way.
     backups: Arc<Semaphore>,
@@ -166,6 +168,7 @@ impl Api {
             document: OnceLock::new(),
             under_way: UnderWay::default(),
             locks: Locks::default(),
+            logs: logs::Logs::default(),
             access: access::Notes::default(),
             backups: Arc::new(Semaphore::new(
                 punctual_wire::limits::BACKUPS_AT_ONCE.longest(),

@@ -38,6 +38,7 @@ mod heavy;
 mod history;
 mod http_calls;
 mod isolation;
+mod logs;
 mod malformed;
 mod metrics;
 mod nodes;

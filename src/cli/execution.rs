@@ -17,6 +17,7 @@ use super::explain;
 use super::failure::Failure;
 use super::http_call::HttpArgs;
 use super::key::PlacementArgs;
+use super::logs;
 use super::notify::NotifyArgs;
 use super::output::Output;
 use super::retry;
@@ -44,6 +45,13 @@ pub(super) enum Verb {
         #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
               default_missing_value = WAIT, value_parser = span)]
         wait: Option<Duration>,
+    },
+    /// Print an execution's log.
+    Logs {
+        /// Execution id.
+        execution: String,
+        #[command(flatten)]
+        args: logs::LogArgs,
     },
     /// Count dead letters (permanently failed executions), grouped by error.
     DeadLetters,
@@ -181,6 +189,9 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             Some(wait) => wait_for(&execution, wait, client, output).await,
             None => get(&execution, client, output).await,
         },
+        Verb::Logs { execution, args } => {
+            logs::of_execution(&execution, args, client, output).await
+        }
         Verb::DeadLetters => dead_letters::run(client, output).await,
         Verb::Explain { execution } => {
             let answer = client.explain_execution(&execution).await?;

@@ -52,6 +52,7 @@ mod import;
 mod key;
 mod kind;
 mod logging;
+mod logs;
 mod newer_server;
 mod notify;
 mod occurrence;

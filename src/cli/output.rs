@@ -109,6 +109,10 @@ impl Output {
         matches!(self.format, Format::Json)
     }
 
+    pub(super) const fn has_colours(&self) -> bool {
+        self.color
+    }
+
     /// An answer: for programs as it was sent, for people as `show` prints it.
     pub(super) fn answer<T>(&self, answer: &Answer<T>, show: impl FnOnce(&T)) {
         if self.is_json() {

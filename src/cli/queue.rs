@@ -67,6 +67,8 @@ pub(super) enum Verb {
         #[arg(long, conflicts_with = "max")]
         none: bool,
     },
+    /// Show or set how much of each attempt's log a queue keeps. A longer log keeps its start and its end.
+    LimitLogs(super::logs::LimitLogs),
     /// Show a queue's depth, its oldest due execution and each tenant's share.
     Stats {
         /// Queue name.
@@ -141,6 +143,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.explain_queue(&queue).await?;
             output.answer(&answer, |e| explain::show(e, output));
         }
+        Verb::LimitLogs(args) => super::logs::limit(args, client, output).await?,
         Verb::LimitDeadLetters { queue, max, .. } => {
             let answer = client.put_dead_letter_limit(&queue, max).await?;
             let line = match max {

@@ -14,6 +14,7 @@ use super::execution::{WAIT, wait_for};
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
+use super::logs;
 use super::occurrence::{brief, shown};
 use super::operation;
 use super::output::Output;
@@ -64,6 +65,13 @@ pub(super) enum Verb {
     Resume(Resume),
     /// Run a schedule now.
     Trigger(Trigger),
+    /// Print the log of a schedule's current run, or else of its last one.
+    Logs {
+        /// Schedule name.
+        schedule: String,
+        #[command(flatten)]
+        args: logs::LogArgs,
+    },
     /// Run a schedule for each of its times in a past range. Times that already ran run again, unless you pass --skip-succeeded.
     Backfill(operation::Range),
     /// Explain why a schedule fires or not, and why its open executions have not started.
@@ -128,6 +136,9 @@ pub(super) struct Trigger {
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
           default_missing_value = WAIT, value_parser = span)]
     wait: Option<Duration>,
+    /// Print the execution's log until it finishes. Exits with 0 only if it succeeded.
+    #[arg(long, short)]
+    follow: bool,
     /// Reason, recorded in the audit log.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -163,6 +174,9 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         }
         Verb::Resume(resume) => self::resume(resume, client, output).await?,
         Verb::Trigger(trigger) => return self::trigger(trigger, client, output).await,
+        Verb::Logs { schedule, args } => {
+            return logs::of_schedule(&schedule, args, client, output).await;
+        }
         Verb::Backfill(range) => operation::backfill(range, client, output).await?,
         Verb::Explain { schedule } => {
             let answer = client.explain_schedule(&schedule).await?;
@@ -366,6 +380,10 @@ async fn trigger(trigger: Trigger, client: &Client, output: &Output) -> Result<C
     };
     let answer = client.trigger_schedule(&trigger.schedule, &body).await?;
     let id = answer.value.execution_id.as_deref();
+    if let Some(id) = id.filter(|_| trigger.follow) {
+        output.note(&format!("triggered {id}"));
+        return logs::follow_to_end(id, trigger.wait, client, output).await;
+    }
     if let Some((id, wait)) = id.zip(trigger.wait) {
         output.note(&format!("triggered {id}; waiting"));
         return wait_for(id, wait, client, output).await;

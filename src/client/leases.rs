@@ -20,11 +20,15 @@ impl Client {
     /// # Errors
     /// As [`Client::call_once`].
     pub async fn claim(&self, claim: &Claim) -> Result<Answer<ClaimResult>, Error> {
+        self.call_once(Self::claim_call(claim).json(claim)?).await
+    }
+
+    /// The request for a claim, without its body.
+    pub(crate) fn claim_call(claim: &Claim) -> Call {
         let wait = Duration::from_millis(claim.wait_ms.unwrap_or(0));
-        let call = Call::repeatable_post("/v1/leases:claim")
-            .json(claim)?
-            .waiting(wait);
-        self.call_once(call.within(CLAIM_MARGIN)).await
+        Call::repeatable_post("/v1/leases:claim")
+            .waiting(wait)
+            .within(CLAIM_MARGIN)
     }
 
     /// Renews leases, at most 1,000, and hands over their progress; gives up after `limit`. A lease that is over says

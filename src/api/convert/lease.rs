@@ -165,6 +165,25 @@ fn reference(issues: &mut Issues, at: &At<'_>, item: &Item) -> Option<LeaseRef> 
     })
 }
 
+/// The lease that an item outside a report names.
+pub(crate) fn named(
+    issues: &mut Issues,
+    at: &At<'_>,
+    execution_id: String,
+    attempt: u32,
+    fencing_token: u64,
+) -> Option<LeaseRef> {
+    reference(
+        issues,
+        at,
+        &Item {
+            execution_id,
+            attempt,
+            fencing_token,
+        },
+    )
+}
+
 /// Converts every item of a list that is not empty and not too long.
 fn each<T>(
     issues: &mut Issues,

@@ -9,6 +9,7 @@ use crate::actions::Purpose;
 use crate::call::Call;
 use crate::convert::{execution_name, lease, tenant};
 use crate::issues::{At, Issues};
+use crate::logs::write::{self, Output};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use crate::reply::Reply;
@@ -138,8 +139,8 @@ async fn claim_several(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Reply, Error> {
-    let body: wire::Claim = call.body()?;
     let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::Claim>(&call, &mut issues)?;
     let claim = lease::claim(&mut issues, body, queue, &mut || api.draw());
     let mut claim = issues.finish_with(claim)?;
     for queue in &claim.queues {
@@ -169,6 +170,7 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
             },
         );
     }
+    let chunks = put_logs_first(&api, &call, (&claim.worker, logs), &mut claim.reports).await;
     let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
     let mut claiming = std::pin::pin!(api.leader.claim(claim));
     // The reports are written first. The rest of a long poll must not count against the tenant.
@@ -182,11 +184,17 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         Some(claimed) => claimed?,
         None => claiming.await?,
     };
+    claimed.reports.drain(..chunks.min(claimed.reports.len()));
     claimed.reports = woven(&heard, claimed.reports);
     let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
     let reply = move |api: &Api| {
-        let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
-        Reply::json(200, &answer)
+        let mut added = wire::ClaimResultAdded::default();
+        let answer = {
+            let resident = api.replica.resident();
+            added.accepts_logs = resident.cluster.level() >= write::LEVEL;
+            lease::claimed_out(&claimed, &items, &resident)
+        };
+        Reply::json(200, &wire::Extended::new(answer, added))
     };
     match bytes > LARGE_PAYLOADS {
         true => api.long_read(reply).await,
@@ -199,41 +207,67 @@ async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::renewals(&mut issues, body.leases);
-    said(api, &call, issues, worker, items).await
+    said(api, &call, issues, worker, (items, Vec::new())).await
 }
 
 async fn complete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::CompleteLeases = call.body()?;
     let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::CompleteLeases>(&call, &mut issues)?;
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::completions(&mut issues, body.leases);
-    said(api, &call, issues, worker, items).await
+    said(api, &call, issues, worker, (items, logs)).await
 }
 
 async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::FailLeases = call.body()?;
     let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::FailLeases>(&call, &mut issues)?;
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::failures(&mut issues, body.leases, &mut || api.draw());
-    said(api, &call, issues, worker, items).await
+    said(api, &call, issues, worker, (items, logs)).await
 }
 
 async fn release(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::ReleaseLeases = call.body()?;
     let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::ReleaseLeases>(&call, &mut issues)?;
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let items = lease::releases(&mut issues, body.leases, &mut || api.draw());
-    said(api, &call, issues, worker, items).await
+    said(api, &call, issues, worker, (items, logs)).await
 }
 
 async fn report(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::ReportLeases = call.body()?;
     let mut issues = Issues::default();
+    let (body, logs) = body_with_logs::<wire::ReportLeases>(&call, &mut issues)?;
     let worker = lease::required_worker(&mut issues, &body.worker_id);
     let root = At::Root;
     let place = root.key("leases");
     let items = lease::report_items(&mut issues, &place, body.leases, &mut || api.draw());
-    said(api, &call, issues, worker, items).await
+    said(api, &call, issues, worker, (items, logs)).await
+}
+
+fn body_with_logs<T: serde::de::DeserializeOwned>(
+    call: &Call,
+    issues: &mut Issues,
+) -> Result<(T, Vec<Output>), Error> {
+    let (body, added): (T, wire::ReportLogs) =
+        crate::body::read_extended(&call.request.body, "logs")?;
+    Ok((body, write::outputs(issues, added.logs)))
+}
+
+/// Puts the last chunks of the logs in front of the reports that end their leases, and returns how many they are.
+async fn put_logs_first(
+    api: &Api,
+    call: &Call,
+    (worker, logs): (&WorkerId, Vec<Output>),
+    items: &mut Vec<ReportItem>,
+) -> usize {
+    if logs.is_empty() {
+        return 0;
+    }
+    let mut chunks = Box::pin(api.last_logs(call, worker, &logs)).await;
+    let count = chunks.len();
+    chunks.append(items);
+    *items = chunks;
+    count
 }
 
 /// Takes out what is said about leases that the caller does not reach. Answers by position which items are left.
@@ -263,7 +297,7 @@ async fn said(
     call: &Call,
     issues: Issues,
     worker: Option<WorkerId>,
-    mut items: Vec<ReportItem>,
+    (mut items, logs): (Vec<ReportItem>, Vec<Output>),
 ) -> Result<Reply, Error> {
     let worker = issues.finish_with(worker)?;
     let references: Vec<LeaseRef> = items.iter().map(|item| item.lease.clone()).collect();
@@ -274,6 +308,7 @@ async fn said(
             Box::pin(api.rehearse_reports(call, worker.clone(), std::mem::take(&mut items))).await?
         }
     };
+    let chunks = put_logs_first(&api, call, (&worker, logs), &mut items).await;
     let worker = (worker, call.rights.owner());
     let _paced = api.shares.reports.pace(call, items.len()).await?;
     let calls = items
@@ -286,6 +321,7 @@ async fn said(
         drain |= reported.drain;
         index = index.max(reported.index);
     }
+    results.drain(..chunks.min(results.len()));
     let results = woven(&heard, results);
     let answer = wire::ReportResults {
         results: lease::results_out(&references, &results),

@@ -14,6 +14,7 @@ mod feed;
 mod forecast;
 pub mod kinds;
 pub mod leases;
+mod logs;
 mod moves;
 pub mod operations;
 mod overview;
@@ -67,6 +68,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Operate, tenants::routes()));
     rows.push(tenant_deletion::route());
     rows.extend(needing(Right::Work, leases::routes()));
+    rows.extend(logs::routes());
     rows.extend(needing(Right::Operate, workers::routes()));
     rows.extend(audit::routes());
     rows.extend(feed::routes());

@@ -38,6 +38,7 @@ pub(crate) const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
     ("min_index", &limits::LIMIT_VALUE, None),
     ("from_index", &limits::LIMIT_VALUE, None),
     ("page_size", &limits::PAGE_SIZE, Some(defaults::PAGE_SIZE)),
+    ("tail_bytes", &limits::LIMIT_VALUE, None),
     ("wait_ms", &limits::WAIT_MS, Some(defaults::READ_WAIT_MS)),
 ];
 

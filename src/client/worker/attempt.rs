@@ -29,7 +29,10 @@ pub(super) async fn attend<H: Handler>(
         let work = Work {
             held: Arc::clone(&held),
         };
-        let task = AbortOnDrop(spawn(async move { handler.run(work).await }));
+        let task = AbortOnDrop(spawn(
+            work.clone()
+                .in_scope(async move { handler.run(work).await }),
+        ));
         let is_over =
             |outcome: &Outcome| H::ENDS_LEASE && matches!(outcome, Outcome::Success { .. });
         finish(task, &held)

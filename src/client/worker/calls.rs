@@ -4,8 +4,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-use crate::{Answer, Client, Error};
-use punctual_wire::{Claim, ClaimResult, RenewLeases, ReportLeases, ReportResults};
+use super::log::post_with_logs;
+use crate::{Answer, Call, Client, Error};
+use punctual_wire::{
+    AppendLogs, AppendLogsResult, Claim, ClaimResult, ClaimResultAdded, Extended, LogItem,
+    RenewLeases, ReportLeases, ReportResults,
+};
+
+pub(super) type Claimed = Extended<ClaimResult, ClaimResultAdded>;
 
 /// The worker's calls. Each is tried once; the loop repeats it.
 pub trait LeaseCalls: Send + Sync + 'static {
@@ -23,16 +29,72 @@ pub trait LeaseCalls: Send + Sync + 'static {
     fn drain<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>>;
     /// Signs off; gives back whatever the server still counts as held.
     fn sign_off<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// [`LeaseCalls::claim`] with the last output of the reported leases. By default it says that logs are not accepted, and
+    /// the worker then discards all output.
+    fn claim_with_logs(
+        &self,
+        claim: Claim,
+        _logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<Extended<ClaimResult, ClaimResultAdded>, Error>> {
+        let answer = self.claim(claim);
+        Box::pin(async move { Ok(Extended::new(answer.await?, ClaimResultAdded::default())) })
+    }
+
+    /// [`LeaseCalls::report`] with the last output of the reported leases.
+    fn report_with_logs(
+        &self,
+        body: ReportLeases,
+        _logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        self.report(body)
+    }
+
+    /// Appends the output of running jobs.
+    fn append_logs(&self, _body: AppendLogs) -> BoxFuture<'_, Result<AppendLogsResult, Error>> {
+        Box::pin(async {
+            Err(Error::Settings(
+                "these lease calls do not support logs".into(),
+            ))
+        })
+    }
 }
 
 impl LeaseCalls for Client {
     fn claim(&self, claim: Claim) -> BoxFuture<'_, Result<ClaimResult, Error>> {
+        Box::pin(async move { Ok(self.claim_with_logs(claim, Vec::new()).await?.base) })
+    }
+
+    fn claim_with_logs(
+        &self,
+        claim: Claim,
+        logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<Claimed, Error>> {
         Box::pin(async move {
-            let answer = Self::claim(self, &claim).await?;
+            let body = (claim.worker_id.as_str(), &claim);
+            let answer: Answer<ClaimResult> =
+                post_with_logs(self, Self::claim_call(&claim), body, logs).await?;
             let is_whole = answer.value.server_time.is_some()
                 && answer.value.reports.len() == claim.reports.len();
-            Ok(answer.require(is_whole, "the result of the claim")?.value)
+            let answer = answer.require(is_whole, "the result of the claim")?;
+            Ok(Extended::new(answer.value, added_to_claim(&answer.text)))
         })
+    }
+
+    fn report_with_logs(
+        &self,
+        body: ReportLeases,
+        logs: Vec<LogItem>,
+    ) -> BoxFuture<'_, Result<ReportResults, Error>> {
+        Box::pin(async move {
+            let call = Call::repeatable_post("/v1/leases:report");
+            let answer = post_with_logs(self, call, (&body.worker_id, &body), logs).await?;
+            one_each(answer, body.leases.len())
+        })
+    }
+
+    fn append_logs(&self, body: AppendLogs) -> BoxFuture<'_, Result<AppendLogsResult, Error>> {
+        Box::pin(async move { Ok(Self::append_logs(self, &body).await?.value) })
     }
 
     fn renew(
@@ -54,6 +116,17 @@ impl LeaseCalls for Client {
     fn sign_off<'a>(&'a self, worker_id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { self.remove_worker(worker_id).await.map(drop) })
     }
+}
+
+/// Payloads keep their text, which a flattened [`Extended`] cannot do. So the added field is read apart, in the usual case
+/// without parsing the response again.
+fn added_to_claim(response: &str) -> ClaimResultAdded {
+    let mut added = ClaimResultAdded::default();
+    added.accepts_logs = response.ends_with(r#","accepts_logs":true}"#);
+    if !added.accepts_logs && response.contains("accepts_logs") {
+        return serde_json::from_str(response).unwrap_or_default();
+    }
+    added
 }
 
 fn one_each(answer: Answer<ReportResults>, leases: usize) -> Result<ReportResults, Error> {

@@ -15,10 +15,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::log::Buffer;
 use punctual_wire::{Instant as ServerTime, Json, Lease, LeaseRef, RenewItem};
 
 /// Why a handler should stop.
@@ -82,6 +83,7 @@ pub(super) struct Held {
     /// Most time between the notice and the end that a time limit makes.
     limit_notice: Duration,
     state: watch::Sender<State>,
+    log: Mutex<Buffer>,
 }
 
 impl Held {
@@ -119,6 +121,7 @@ impl Held {
             // A tenth: most of the time is for the work.
             limit_notice: limit.unwrap_or_default() / 10,
             state: watch::Sender::new(state),
+            log: Mutex::default(),
         }
     }
 
@@ -128,6 +131,10 @@ impl Held {
 
     pub(super) const fn reference(&self) -> &LeaseRef {
         &self.reference
+    }
+
+    pub(super) fn log(&self) -> MutexGuard<'_, Buffer> {
+        self.log.lock()
     }
 
     pub(super) fn set_progress(&self, progress: Json) {
@@ -328,6 +335,8 @@ pub(super) struct Table {
     leases: Mutex<BTreeMap<LeaseRef, Arc<Held>>>,
     /// The renewal task looks again.
     changed: Notify,
+    /// The task that sends logs looks again.
+    pub(super) logged: Arc<Notify>,
 }
 
 impl Table {

@@ -76,6 +76,7 @@ mod attempt;
 mod calls;
 mod held;
 pub mod http;
+mod log;
 mod prefetch;
 pub mod process;
 mod renew;
@@ -85,6 +86,7 @@ mod run;
 pub use calls::LeaseCalls;
 use held::Held;
 pub use held::Stop;
+pub use log::{LogWriter, log_writer};
 
 /// Longest result that is kept, in bytes of JSON.
 pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();

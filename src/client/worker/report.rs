@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::held::Held;
+use super::log::size_of;
 use super::{Outcome, RESULT_MAX, millis};
 use punctual_wire::limits::{self, Bound};
-use punctual_wire::{Json, LeaseRef, ReportAction, ReportItem, WorkerError};
+use punctual_wire::{Json, LeaseRef, LogItem, ReportAction, ReportItem, WorkerError};
 
 /// Most reports in one call.
 const BATCH_MAX: usize = 500;
@@ -21,6 +23,8 @@ const KEPT_AFTER: Duration = Duration::from_secs(60);
 
 struct Waiting {
     item: ReportItem,
+    /// The output that no append has delivered.
+    logs: Vec<LogItem>,
     bytes: usize,
     until: Instant,
     is_stripped: bool,
@@ -58,6 +62,10 @@ impl Sent {
         self.0.iter().map(|w| w.item.clone()).collect()
     }
 
+    pub(super) fn logs(&self) -> Vec<LogItem> {
+        self.0.iter().flat_map(|w| w.logs.iter().cloned()).collect()
+    }
+
     pub(super) fn references(&self) -> impl Iterator<Item = LeaseRef> + '_ {
         self.0.iter().map(|w| reference(&w.item))
     }
@@ -72,12 +80,17 @@ impl Reports {
         self.waiting.is_empty()
     }
 
-    pub(super) fn push(&mut self, lease: &LeaseRef, outcome: Outcome, deadline: Instant) {
-        let item = item(lease, outcome);
+    pub(super) fn push(&mut self, held: &Held, outcome: Outcome) {
+        let item = item(held.reference(), outcome);
+        let logs = held.log().close(held.reference());
         self.waiting.push_back(Waiting {
-            bytes: item.result.text().len() + item.error.as_ref().map_or(0, error_bytes) + 512,
+            bytes: item.result.text().len()
+                + item.error.as_ref().map_or(0, error_bytes)
+                + size_of(&logs)
+                + 512,
             item,
-            until: deadline + KEPT_AFTER,
+            logs,
+            until: held.deadline() + KEPT_AFTER,
             is_stripped: false,
         });
     }

@@ -13,7 +13,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
 use super::attempt::{Ended, attend};
-use super::calls::LeaseCalls;
+use super::calls::{Claimed, LeaseCalls};
 use super::held::{Held, Phase, Stop, Table};
 use super::prefetch::Prefetch;
 use super::renew::{renew_all, reporting};
@@ -21,7 +21,7 @@ use super::report::{Reports, Sent};
 use super::{Drain, Handler, Level, Outcome, Settings, Summary, Worker, millis};
 use crate::{Backoff, Error, random_id};
 use punctual_wire::{
-    Claim, ClaimResult, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus,
+    Claim, ExecutionState, ReportLeases, ReportResult, ReportResults, ReportStatus,
 };
 
 /// How long a poll may still answer after a drain began.
@@ -37,7 +37,7 @@ type Call<T> = BoxFuture<'static, Result<T, Error>>;
 struct ClaimUnderWay {
     sent: Instant,
     reports: Sent,
-    call: Call<ClaimResult>,
+    call: Call<Claimed>,
 }
 
 struct ReportUnderWay {
@@ -89,6 +89,11 @@ pub(super) async fn run<H: Handler>(
     let table = Arc::new(Table::default());
     let mut tasks = JoinSet::new();
     tasks.spawn(renew_all(
+        Arc::clone(&table),
+        Arc::clone(&calls),
+        settings.worker_id.clone(),
+    ));
+    tasks.spawn(super::log::send_all(
         Arc::clone(&table),
         Arc::clone(&calls),
         settings.worker_id.clone(),
@@ -211,8 +216,8 @@ impl<H: Handler> Loop<H> {
                 worker_id: self.settings.worker_id.clone(),
                 leases: reports.items(),
             };
-            let calls = Arc::clone(&self.calls);
-            let call = Box::pin(async move { calls.report(body).await });
+            let (calls, logs) = (Arc::clone(&self.calls), reports.logs());
+            let call = Box::pin(async move { calls.report_with_logs(body, logs).await });
             self.report = Some(ReportUnderWay { reports, call });
         }
     }
@@ -242,8 +247,8 @@ impl<H: Handler> Loop<H> {
             reports: reports.items(),
             ..Claim::default()
         };
-        let calls = Arc::clone(&self.calls);
-        let call = Box::pin(async move { calls.claim(claim).await });
+        let (calls, logs) = (Arc::clone(&self.calls), reports.logs());
+        let call = Box::pin(async move { calls.claim_with_logs(claim, logs).await });
         self.claim = Some(ClaimUnderWay {
             sent: now,
             reports,
@@ -251,10 +256,10 @@ impl<H: Handler> Loop<H> {
         });
     }
 
-    fn on_claim(&mut self, (sent, reports, answer): (Instant, Sent, Result<ClaimResult, Error>)) {
+    fn on_claim(&mut self, (sent, reports, answer): (Instant, Sent, Result<Claimed, Error>)) {
         let now = Instant::now();
-        let answer = match answer {
-            Ok(answer) => answer,
+        let (answer, accepts_logs) = match answer {
+            Ok(answer) => (answer.base, answer.added.accepts_logs),
             Err(error) => return self.on_claim_failed(reports, error, now),
         };
         self.claim_backoff.reset();
@@ -269,6 +274,9 @@ impl<H: Handler> Loop<H> {
             let held = Arc::new(Held::new(lease, sent, answer.server_time, grace));
             if !self.table.insert(Arc::clone(&held)) {
                 continue;
+            }
+            if accepts_logs {
+                held.log().open(Arc::clone(&self.table.logged));
             }
             self.summary.claimed += 1;
             if self.draining() {
@@ -290,8 +298,7 @@ impl<H: Handler> Loop<H> {
             delay: Duration::ZERO,
             reason: reason.into(),
         };
-        self.reports
-            .push(held.reference(), outcome, held.deadline());
+        self.reports.push(held, outcome);
     }
 
     fn on_claim_failed(&mut self, reports: Sent, error: Error, now: Instant) {
@@ -374,8 +381,7 @@ impl<H: Handler> Loop<H> {
         match ended.outcome {
             Some(outcome) => {
                 held.set_phase(Phase::Ended);
-                self.reports
-                    .push(held.reference(), outcome, held.deadline());
+                self.reports.push(&held, outcome);
             }
             None => {
                 self.table.remove(held.reference());
@@ -488,9 +494,7 @@ pub(super) async fn next_level(shutdown: &mut Drain, seen: Level) -> Level {
     }
 }
 
-async fn of_claim(
-    claim: &mut Option<ClaimUnderWay>,
-) -> (Instant, Sent, Result<ClaimResult, Error>) {
+async fn of_claim(claim: &mut Option<ClaimUnderWay>) -> (Instant, Sent, Result<Claimed, Error>) {
     let Some(under_way) = claim else {
         return std::future::pending().await;
     };

@@ -209,6 +209,7 @@ async fn read(
     while let Ok(n @ 1..) = from.read(&mut buffer).await {
         let piece = buffer.get(..n).unwrap_or_default();
         tail.lock().push(piece);
+        work.log_bytes(piece);
         observer.output(&work, stream, piece);
     }
 }

@@ -8,7 +8,7 @@
 //!    it left behind holds them open.
 //! 3. If this process ends without that, killed or in a crash, a shell that watches it kills the groups (see `guardian`).
 //!    Any program that uses this handler gets that, given a `/bin/sh`. What left its group lives on.
-//! 4. Of its output the last [`TAIL_MAX`] bytes are kept, standard output and error in order of arrival.
+//! 4. Standard output and error go to the job's log in order of arrival. The outcome also holds their last [`TAIL_MAX`] bytes.
 //!
 //! | exit | outcome |
 //! | --- | --- |

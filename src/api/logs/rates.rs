@@ -1,0 +1,101 @@
+//! The byte rates of logs, for each tenant and for the cluster. Only the leader uses them, and a new leader starts afresh.
+//!
+//! Each rate is a debt: the time at which the bytes stored so far are paid for. Tenants in debt share the cluster's rate
+//! equally, so that several flooding tenants leave room for a quiet one.
+
+use std::collections::BTreeMap;
+
+use punctual_base::ids::TenantNo;
+use punctual_base::time::Millis;
+use punctual_base::width::to_u64;
+use punctual_wire::limits::{LOG_CLUSTER_RATE, LOG_TENANT_RATE};
+
+const MICROS: u64 = 1_000_000;
+/// How often tenants without debt are forgotten, in microseconds.
+const FORGET_EVERY: u64 = 100_000;
+
+/// How far a write may run into debt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    Bulk,
+    /// A few lines, or the end of a log. These still pass while another job of the tenant floods.
+    Small,
+}
+
+/// Times are microseconds on the monotonic clock.
+#[derive(Debug, Default)]
+pub(crate) struct Rates {
+    tenants: BTreeMap<TenantNo, u64>,
+    cluster: u64,
+    forget_at: u64,
+}
+
+impl Rates {
+    /// Takes up to `wanted` bytes, and returns how many it got.
+    pub(crate) fn take(&mut self, now: Millis, tenant: TenantNo, wanted: u64, class: Class) -> u64 {
+        let now = now.0.saturating_mul(1_000);
+        if now >= self.forget_at {
+            self.tenants.retain(|_, paid_at| *paid_at > now);
+            self.forget_at = now + FORGET_EVERY;
+        }
+        let burst = match class {
+            Class::Bulk => MICROS,
+            Class::Small => 2 * MICROS,
+        };
+        let own = (*self.tenants.entry(tenant).or_default()).max(now);
+        let rate =
+            (LOG_CLUSTER_RATE.max / to_u64(self.tenants.len())).clamp(1, LOG_TENANT_RATE.max);
+        let all = self.cluster.max(now);
+        let taken = wanted
+            .min((now + burst).saturating_sub(own) * rate / MICROS)
+            .min((now + 2 * burst).saturating_sub(all) * LOG_CLUSTER_RATE.max / MICROS);
+        self.tenants
+            .insert(tenant, own + (taken * MICROS).div_ceil(rate));
+        self.cluster = all + (taken * MICROS).div_ceil(LOG_CLUSTER_RATE.max);
+        taken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Bytes per second that each of `tenants` flooding tenants stores.
+    fn flood(rates: &mut Rates, tenants: u32) -> Vec<u64> {
+        let mut taken = vec![0; tenants as usize];
+        for now in (0..=100_000).step_by(100) {
+            for (tenant, taken) in (0..).zip(&mut taken) {
+                *taken += rates.take(Millis(now), TenantNo(tenant), 1 << 30, Class::Bulk);
+            }
+        }
+        taken.into_iter().map(|bytes| bytes / 100).collect()
+    }
+
+    fn is_near(bytes: u64, rate: u64) -> bool {
+        bytes.abs_diff(rate) < rate / 10
+    }
+
+    #[test]
+    fn a_flooding_tenant_gets_its_rate_and_its_small_writes_still_pass() {
+        let mut rates = Rates::default();
+        assert!(is_near(flood(&mut rates, 1)[0], LOG_TENANT_RATE.max));
+        let mut take = |class| rates.take(Millis(100_000), TenantNo(0), 4_096, class);
+        assert_eq!((take(Class::Bulk), take(Class::Small)), (0, 4_096));
+    }
+
+    #[test]
+    fn flooding_tenants_share_the_cluster_rate_and_leave_room_for_another() {
+        let mut rates = Rates::default();
+        let taken = flood(&mut rates, 8);
+        assert!(
+            taken
+                .iter()
+                .all(|bytes| is_near(*bytes, LOG_CLUSTER_RATE.max / 8)),
+            "{taken:?}"
+        );
+        assert_eq!(
+            rates.take(Millis(100_000), TenantNo(9), 4_096, Class::Small),
+            4_096
+        );
+    }
+}

@@ -1,0 +1,244 @@
+//! One reader of an execution's log: which attempts it wants, how far it is, and its wait for more.
+//!
+//! Invariants: a cursor names a lease and a byte, so it means the same on every node; the token is checked again for every
+//! page; a page never ends inside a character or a colour code.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::Api;
+use crate::call::Call;
+use crate::problem::{Code, Error};
+use crate::reads::tenant_no;
+use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_base::terminal::{self, Colours};
+use punctual_base::width::to_u64;
+use punctual_model::command::outcome::Refusal;
+use punctual_state::logs::read::{Segment, Span, segments, spans};
+use punctual_state::reader::Found;
+use punctual_wire::{self as wire, limits};
+
+/// Pause between two looks at a log that has nothing new.
+const LOOK_EVERY: Duration = Duration::from_millis(150);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attempts {
+    /// The latest one and all that follow it.
+    Latest,
+    All,
+    Only(u32),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Cursor {
+    token: u64,
+    offset: u64,
+}
+
+impl Cursor {
+    fn parse(text: &str) -> Option<Self> {
+        let (token, offset) = text.split_once('-')?;
+        Some(Self {
+            token: token.parse().ok()?,
+            offset: offset.parse().ok()?,
+        })
+    }
+}
+
+/// What a log has after a cursor, up to the size of a page.
+pub(crate) struct Part {
+    /// Each with the lease that it belongs to.
+    pub(crate) segments: Vec<(Span, Segment)>,
+    more: bool,
+    /// No lease can add to the selected attempts.
+    is_complete: bool,
+}
+
+pub(crate) struct LogReader {
+    api: Arc<Api>,
+    call: Call,
+    tenant: TenantNo,
+    id: ExecutionId,
+    attempts: Attempts,
+    cursor: Cursor,
+    /// Where the log ended when the reader was opened.
+    end_at_start: Cursor,
+}
+
+impl LogReader {
+    /// # Errors
+    /// `forbidden`, `invalid_parameter`, `tenant_not_found`, `execution_not_found`.
+    pub(crate) fn open(api: Arc<Api>, call: Call) -> Result<Self, Error> {
+        let tail = call.number("tail_bytes", &limits::LIMIT_VALUE)?;
+        let attempts = match call.param("attempt")? {
+            None => Attempts::Latest,
+            Some("all") => Attempts::All,
+            Some(text) => {
+                Attempts::Only(text.parse().ok().filter(|n| *n > 0).ok_or_else(|| {
+                    Error::parameter(
+                        "query:attempt",
+                        format!("{text:?} is neither an attempt number (from 1) nor \"all\""),
+                    )
+                })?)
+            }
+        };
+        let (pointer, cursor) = match call.request.header("last-event-id")? {
+            None => ("query:cursor", call.param("cursor")?),
+            header => ("header:last-event-id", header),
+        };
+        let invalid = || {
+            Error::parameter(
+                pointer,
+                "is not a log cursor; use the next_cursor of the previous page",
+            )
+        };
+        let cursor = cursor
+            .map(|text| Cursor::parse(text).ok_or_else(invalid))
+            .transpose()?;
+        let (tenant, id) = (call.tenant()?, call.execution()?);
+        let tenant = tenant_no(&api.replica.resident(), &tenant)?;
+        let found = api.replica.read().execution(tenant, &id)?;
+        let (spans, _) = select(&found.ok_or(Refusal::ExecutionNotFound)?, attempts);
+        if !call.rights.sees_payloads() {
+            let detail = "reading logs requires a token that can see payloads";
+            return Err(Error::new(Code::Forbidden, detail));
+        }
+        let end = |span: &Span| Cursor {
+            token: span.token,
+            offset: span.end,
+        };
+        Ok(Self {
+            cursor: cursor.unwrap_or_else(|| start(&spans, attempts, tail)),
+            end_at_start: spans.last().map(end).unwrap_or_default(),
+            api,
+            call,
+            tenant,
+            id,
+            attempts,
+        })
+    }
+
+    async fn read(&self) -> Result<Part, Error> {
+        let (tenant, id, attempts, cursor) =
+            (self.tenant, self.id.clone(), self.attempts, self.cursor);
+        let rights = Arc::clone(&self.call.rights);
+        let part = self.api.long_read(move |api| {
+            let found = api.replica.read().execution(tenant, &id)?;
+            // The id may have been used again since the request began, in a queue that the caller cannot access.
+            let found = found
+                .filter(|f| rights.reaches_work_in(&api.replica.resident(), f.execution().queue));
+            let (spans, is_complete) = select(&found.ok_or(Refusal::ExecutionNotFound)?, attempts);
+            let mut part = Part {
+                segments: Vec::new(),
+                more: false,
+                is_complete,
+            };
+            let mut room = limits::LOG_PAGE_BYTES.longest();
+            for span in spans.into_iter().filter(|span| span.token >= cursor.token) {
+                let mut at = if span.token == cursor.token {
+                    cursor.offset
+                } else {
+                    0
+                };
+                if room > 0 {
+                    for segment in segments(api.replica.store().as_ref(), &span, at, room)? {
+                        (at, room) = (segment.end(), room.saturating_sub(segment.bytes.len()));
+                        part.segments.push((span.clone(), segment));
+                    }
+                }
+                if at < span.end {
+                    part.more = true;
+                    break;
+                }
+            }
+            Ok(part)
+        });
+        let part = part.await?;
+        self.api.still_admits(&self.call)?;
+        Ok(part)
+    }
+
+    /// The next page. It is empty only after `wait`, or if the log is finished.
+    pub(crate) async fn page(&mut self, wait: Duration) -> Result<wire::LogPage, Error> {
+        let deadline = Instant::now() + wait;
+        loop {
+            let part = self.read().await?;
+            let mut page = wire::LogPage::default();
+            (page.more, page.finished) = (part.more, part.is_complete && !part.more);
+            let count = part.segments.len();
+            for (number, (span, segment)) in (1..).zip(part.segments) {
+                let (text, used) =
+                    match number == count && (span.is_open || segment.end() < span.end) {
+                        true => terminal::clean_prefix(&segment.bytes),
+                        false => (
+                            terminal::clean(&segment.bytes, Colours::Keep),
+                            segment.bytes.len(),
+                        ),
+                    };
+                self.cursor = Cursor {
+                    token: span.token,
+                    offset: segment.offset + to_u64(used),
+                };
+                let mut entry = wire::LogEntry::default();
+                (entry.attempt, entry.offset) = (span.attempt, segment.offset);
+                (entry.dropped_bytes, entry.text) = (segment.dropped, text);
+                if entry.dropped_bytes > 0 || !entry.text.is_empty() {
+                    page.entries.push(entry);
+                }
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            if page.more || page.finished || !page.entries.is_empty() || left.is_zero() {
+                page.next_cursor = format!("{}-{}", self.cursor.token, self.cursor.offset);
+                return Ok(page);
+            }
+            sleep(left.min(LOOK_EVERY)).await;
+        }
+    }
+
+    /// The next bytes as the job wrote them; `None` after those that the log had when the reader was opened.
+    pub(crate) async fn raw(&mut self) -> Result<Option<Part>, Error> {
+        if self.cursor >= self.end_at_start {
+            return Ok(None);
+        }
+        let part = self.read().await?;
+        let Some((span, last)) = part.segments.last() else {
+            return Ok(None);
+        };
+        self.cursor = Cursor {
+            token: span.token,
+            offset: last.end(),
+        };
+        Ok(Some(part))
+    }
+}
+
+/// The logs that a reader may get, and whether none can be added or grow.
+fn select(found: &Found, attempts: Attempts) -> (Vec<Span>, bool) {
+    let mut spans = spans(found);
+    let mut is_complete = matches!(found, Found::Final(_));
+    if let Attempts::Only(number) = attempts {
+        is_complete |= found.execution().attempts_started >= number;
+        spans.retain(|span| span.attempt == number);
+    }
+    (spans, is_complete)
+}
+
+/// Where a reader without a cursor begins.
+fn start(spans: &[Span], attempts: Attempts, tail: Option<u64>) -> Cursor {
+    let latest = spans.last().map(|span| span.attempt);
+    let is_wanted = |span: &&Span| attempts != Attempts::Latest || Some(span.attempt) == latest;
+    let (mut cursor, mut left) = (Cursor::default(), tail.unwrap_or(u64::MAX));
+    for span in spans.iter().rev().filter(is_wanted) {
+        cursor = Cursor {
+            token: span.token,
+            offset: span.end.saturating_sub(left),
+        };
+        left = left.saturating_sub(span.end);
+        if left == 0 {
+            break;
+        }
+    }
+    cursor
+}

@@ -1,0 +1,351 @@
+//! Turns the output in a worker's request into compressed chunks, within the rates.
+//!
+//! An append accepts a prefix, and the worker sends the rest again. A report is the last chance, so it always records the
+//! log's length, and readers see a marker for whatever was shed. Invariants:
+//! 1. Bulk output travels in the API lane, with at most [`IN_FLIGHT_BYTES`] under way.
+//! 2. Valid output never fails a report, and delays it by at most [`PATIENCE`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use base64::Engine;
+use tokio::time::{Instant, timeout_at};
+
+use super::rates::Class;
+use crate::Api;
+use crate::call::Call;
+use crate::convert::lease;
+use crate::issues::{At, Issues};
+use crate::problem::Error;
+use punctual_base::ids::{TenantNo, WorkerId};
+use punctual_base::width::{to_u64, to_usize};
+use punctual_model::command::Envelope;
+use punctual_model::command::leases::{LeaseRef, ReportAction, ReportItem, ReportLeases};
+use punctual_model::command::outcome::{Outcome, ReportResult};
+use punctual_model::log::{CHUNK_BYTES_MAX, LogChunk};
+use punctual_state::logs::{self, read::compress};
+use punctual_wire::{self as wire, limits};
+
+/// The feature level from which logs are stored.
+pub(crate) const LEVEL: u16 = 3;
+/// Uncompressed bytes of all requests that are proposed and not yet applied.
+pub(super) const IN_FLIGHT_BYTES: usize = 2 * COMMAND_BYTES;
+/// Cost of the chunks in one command. It keeps the rows that trimming deletes below the limit of a command.
+const COMMAND_BYTES: usize = 32 * 1024;
+/// A chunk counts at least this much against the rates and [`COMMAND_BYTES`].
+const CHUNK_COST_MIN: usize = 256;
+/// Output up to this size is [`Class::Small`].
+const SMALL_BYTES: usize = 4 * 1024;
+/// How long a request waits for its bulk output to be stored.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// What a worker is told to wait when output was left over, in milliseconds.
+const RETRY_AFTER_MS: u64 = 500;
+
+/// A valid item of a request.
+pub(crate) struct Output {
+    lease: LeaseRef,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl Output {
+    fn end(&self) -> u64 {
+        self.offset + to_u64(self.bytes.len())
+    }
+
+    fn name(&self) -> (&str, u64) {
+        (self.lease.execution.as_str(), self.lease.fencing_token)
+    }
+
+    /// The part after `stored`, with its offset.
+    fn after(&self, stored: u64) -> (u64, &[u8]) {
+        let from = stored.clamp(self.offset, self.end());
+        let rest = self.bytes.get(to_usize(from - self.offset)..);
+        (from, rest.unwrap_or_default())
+    }
+}
+
+/// Validates the field `logs` of a request.
+pub(crate) fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Output> {
+    let root = At::Root;
+    let place = root.key("logs");
+    let mut all = Vec::with_capacity(items.len());
+    for (index, item) in items.into_iter().enumerate() {
+        let at = place.index(index);
+        let lease = lease::named(
+            issues,
+            &at,
+            item.execution_id,
+            item.attempt,
+            item.fencing_token,
+        );
+        if item.offset.is_none() {
+            issues.add(
+                &at.key("offset"),
+                "required",
+                "is required; a log starts at 0",
+            );
+        }
+        let offset = item.offset.unwrap_or(0);
+        issues.number(&at.key("offset"), offset, &limits::LIMIT_VALUE);
+        let bytes = match (item.text, item.data) {
+            (Some(text), None) => Ok(text.into_bytes()),
+            (None, Some(data)) => base64::engine::general_purpose::STANDARD
+                .decode(data)
+                .map_err(|_| ("invalid", "must be standard base64, with padding")),
+            (None, None) => Err(("required", "give either text or data")),
+            (Some(_), Some(_)) => Err(("contradiction", "give either text or data")),
+        };
+        match bytes {
+            Ok(bytes) => all.extend(lease.map(|lease| Output {
+                lease,
+                offset,
+                bytes,
+            })),
+            Err((code, detail)) => issues.add(&at.key("data"), code, detail),
+        }
+    }
+    all
+}
+
+/// The live lease that an item names.
+#[derive(Clone, Copy)]
+struct Target {
+    tenant: TenantNo,
+    /// The log already reaches this position.
+    stored: u64,
+    /// The queue's limit; 0 also if the cluster cannot store logs yet.
+    max_bytes: u64,
+    time_left: Duration,
+}
+
+impl Target {
+    /// A log is trimmed by whole chunks, so a small limit needs small ones.
+    fn chunks(self, offset: u64, bytes: &[u8]) -> impl Iterator<Item = LogChunk> {
+        let size = to_usize(self.max_bytes / 8).clamp(1_024, CHUNK_BYTES_MAX);
+        let parts = (offset..).step_by(size).zip(bytes.chunks(size));
+        parts.map(|(offset, part)| compress(offset, part))
+    }
+}
+
+fn item(output: &Output, chunk: LogChunk) -> ReportItem {
+    ReportItem {
+        lease: output.lease.clone(),
+        action: ReportAction::Log(chunk),
+    }
+}
+
+fn cost(item: &ReportItem) -> usize {
+    match &item.action {
+        ReportAction::Log(chunk) => to_usize(chunk.len.into()).max(CHUNK_COST_MIN),
+        _ => CHUNK_COST_MIN,
+    }
+}
+
+impl Api {
+    /// `None` for a lease that has ended, or that the caller cannot access. Apply checks each lease again.
+    fn log_targets(
+        &self,
+        call: &Call,
+        worker: &WorkerId,
+        outputs: &[Output],
+    ) -> Vec<Option<Target>> {
+        let now = self.leader.now();
+        let resident = self.replica.resident();
+        let target = |output: &Output| {
+            let named = &output.lease;
+            let lease = resident.leases_on(&named.execution).find(|lease| {
+                (lease.fencing_token, lease.attempt, &lease.worker)
+                    == (named.fencing_token, named.attempt, worker)
+                    && call.rights.reaches_lease(&resident, lease)
+            })?;
+            let is_stored = resident.cluster.level() >= LEVEL && call.rehearsal.is_none();
+            Some(Target {
+                tenant: lease.tenant,
+                stored: lease.log.map_or(0, |log| log.end),
+                max_bytes: if is_stored {
+                    logs::max_bytes(&resident, lease.queue)
+                } else {
+                    0
+                },
+                time_left: resident.lease_ends_at(lease).since(now).to_duration(),
+            })
+        };
+        outputs.iter().map(target).collect()
+    }
+
+    /// How many of `len` bytes the rates allow.
+    fn log_allowance(&self, target: Target, len: usize, class: Class) -> usize {
+        if len == 0 {
+            return 0;
+        }
+        let (now, wanted) = (self.runtime.clock().monotonic(), len.max(CHUNK_COST_MIN));
+        let taken = self
+            .logs
+            .rates
+            .lock()
+            .take(now, target.tenant, to_u64(wanted), class);
+        Some(to_usize(taken))
+            .filter(|taken| *taken >= CHUNK_COST_MIN)
+            .map_or(0, |taken| taken.min(len))
+    }
+
+    /// Proposes chunks in order until `deadline`, and returns the results of those that were applied by then.
+    async fn store_logs(
+        &self,
+        worker: &WorkerId,
+        items: Vec<ReportItem>,
+        deadline: Instant,
+    ) -> Result<Vec<ReportResult>, Error> {
+        let mut results = Vec::with_capacity(items.len());
+        let mut left = items.into_iter().peekable();
+        while left.peek().is_some() {
+            let (mut items, mut bytes) = (Vec::new(), 0);
+            while let Some(next) = left.next_if(|next| bytes + cost(next) <= COMMAND_BYTES) {
+                bytes += cost(&next);
+                items.push(next);
+            }
+            let worker = worker.clone();
+            let command = Envelope::leader(ReportLeases { worker, items }.into());
+            let store = async {
+                let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+                let _in_flight = self.logs.in_flight.acquire_many(permits).await;
+                self.leader.submit(vec![command]).await
+            };
+            let Ok(answers) = timeout_at(deadline, store).await else {
+                break;
+            };
+            match answers?.pop().map(|answer| answer.outcome) {
+                Some(Outcome::Reported(some)) => results.extend(some),
+                _ => break,
+            }
+        }
+        Ok(results)
+    }
+
+    /// Stores as much of each output as the rates allow.
+    ///
+    /// # Errors
+    /// This node is no longer the leader. Some output may have been stored.
+    pub(crate) async fn append_logs(
+        &self,
+        call: &Call,
+        worker: &WorkerId,
+        outputs: &[Output],
+    ) -> Result<wire::AppendLogsResult, Error> {
+        let mut targets = self.log_targets(call, worker, outputs);
+        if targets.iter().any(Option::is_none) {
+            // A deposed leader must not call a lease lost that its successor has granted.
+            self.consensus.read_barrier().await?;
+            targets = self.log_targets(call, worker, outputs);
+        }
+        let has_space = self.check_disk().is_ok();
+        let mut answer = wire::AppendLogsResult::default();
+        let (mut items, mut owners, mut cut) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
+            answer.results.push(first_result(output, target));
+            // After a cut, a later item would turn the bytes before it into a gap.
+            let is_open = |target: &Target| target.max_bytes > 0 && !cut.contains(&output.name());
+            let Some(target) = target.filter(is_open) else {
+                continue;
+            };
+            let (offset, bytes) = output.after(target.stored);
+            let len = match bytes.len() {
+                _ if !has_space => 0,
+                len @ ..=SMALL_BYTES => self.log_allowance(target, len, Class::Small),
+                len => self.log_allowance(target, len, Class::Bulk),
+            };
+            if len < bytes.len() {
+                cut.insert(output.name());
+            }
+            for chunk in target.chunks(offset, bytes.get(..len).unwrap_or_default()) {
+                owners.push((index, chunk.end()));
+                items.push(item(output, chunk));
+            }
+        }
+        let stored = self
+            .store_logs(worker, items, Instant::now() + PATIENCE)
+            .await?;
+        if !cut.is_empty() || stored.len() < owners.len() {
+            answer.retry_after_ms = RETRY_AFTER_MS;
+        }
+        for ((index, end), stored) in owners.into_iter().zip(stored) {
+            match (answer.results.get_mut(index), stored) {
+                (Some(result), ReportResult::Ok { .. }) => result.next_offset = end,
+                (Some(result), ReportResult::LeaseLost { .. }) => {
+                    result.status = wire::ReportStatus::LeaseLost
+                }
+                (None, _) => {}
+            }
+        }
+        Ok(answer)
+    }
+
+    /// Stores the bulk of the output that came with reports. Returns the end of each log, which goes in front of the reports
+    /// in their own log entry. So a short job needs no entry of its own.
+    pub(crate) async fn last_logs(
+        &self,
+        call: &Call,
+        worker: &WorkerId,
+        outputs: &[Output],
+    ) -> Vec<ReportItem> {
+        let has_space = self.check_disk().is_ok();
+        let last: BTreeMap<_, _> = outputs.iter().map(Output::name).zip(0..).collect();
+        let (mut bulk, mut ends, mut patience) = (Vec::new(), Vec::new(), PATIENCE);
+        let targets = self.log_targets(call, worker, outputs);
+        for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
+            let Some(target) = target.filter(|t| t.max_bytes > 0 && t.stored < output.end()) else {
+                continue;
+            };
+            patience = patience.min(target.time_left / 4);
+            let allowed = |len, class| {
+                if has_space {
+                    self.log_allowance(target, len, class)
+                } else {
+                    0
+                }
+            };
+            let (offset, bytes) = output.after(target.stored);
+            let is_last = last.get(&output.name()) == Some(&index);
+            let end_len = allowed(
+                if is_last {
+                    bytes.len().min(SMALL_BYTES)
+                } else {
+                    0
+                },
+                Class::Small,
+            );
+            let (body, end) = bytes.split_at(bytes.len() - end_len);
+            let kept = body
+                .get(..allowed(body.len(), Class::Bulk))
+                .unwrap_or_default();
+            bulk.extend(target.chunks(offset, kept).map(|chunk| item(output, chunk)));
+            let end_at = output.end() - to_u64(end_len);
+            ends.extend(target.chunks(end_at, end).map(|chunk| item(output, chunk)));
+            if is_last && end.is_empty() {
+                ends.push(item(output, compress(end_at, &[])));
+            }
+        }
+        let _shown_as_dropped = self
+            .store_logs(worker, bulk, Instant::now() + patience)
+            .await;
+        ends
+    }
+}
+
+/// The result of an item before any of it is stored.
+fn first_result(output: &Output, target: Option<Target>) -> wire::LogItemResult {
+    let mut result = wire::LogItemResult::default();
+    result.execution_id = output.lease.execution.to_string();
+    result.attempt = output.lease.attempt;
+    result.fencing_token = output.lease.fencing_token;
+    if let Some(target) = target {
+        result.status = wire::ReportStatus::Ok;
+        result.next_offset = match target.max_bytes {
+            0 => output.end(),
+            _ if target.stored > output.offset => target.stored.min(output.end()),
+            _ => 0,
+        };
+    }
+    result
+}

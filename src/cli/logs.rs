@@ -1,0 +1,238 @@
+//! `punctual execution logs`, `schedule logs`, `schedule trigger --follow` and `queue limit-logs`.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::exit::Code;
+use super::failure::Failure;
+use super::output::Output;
+use punctual_base::terminal::{self, Colours};
+use punctual_client::{Client, ExecutionFilter, ListFilter, LogQuery};
+use punctual_wire::{ExecutionState, LogEntry};
+
+/// How long one request waits for output.
+const POLL: Duration = Duration::from_secs(20);
+
+/// Options of the commands that print a log.
+#[derive(Debug, Args)]
+pub(super) struct LogArgs {
+    /// Keep printing new output, also of retries, until the execution finishes.
+    #[arg(long, short)]
+    follow: bool,
+    /// Print this attempt, or `all` (default: the latest).
+    #[arg(long, value_name = "N")]
+    attempt: Option<String>,
+}
+
+/// Arguments of `queue limit-logs`.
+#[derive(Debug, Args)]
+pub(super) struct LimitLogs {
+    /// Queue name.
+    queue: String,
+    /// Bytes to keep of each attempt's log. 0 turns logs off.
+    #[arg(long, value_name = "N")]
+    max_bytes: Option<u64>,
+    /// Restore the default, 1 MiB.
+    #[arg(long, conflicts_with = "max_bytes")]
+    reset: bool,
+}
+
+pub(super) async fn of_execution(
+    id: &str,
+    args: LogArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let mut printer = Printer::new(output);
+    let mut query = LogQuery::default();
+    query.attempt = args.attempt;
+    loop {
+        let page = client.execution_logs(id, &query).await?.value;
+        let is_read = page.entries.iter().all(|entry| printer.print(entry));
+        if !is_read || page.finished || !(page.more || args.follow) {
+            break;
+        }
+        query.cursor = Some(page.next_cursor);
+        query.wait = if page.more { Duration::ZERO } else { POLL };
+    }
+    if printer.attempt.is_none() && !output.is_json() {
+        output.note(&format!("{id} has no log output"));
+    }
+    Ok(Code::Ok)
+}
+
+/// Prints the log of the schedule's newest run that is in progress, or else of the last one that finished.
+pub(super) async fn of_schedule(
+    name: &str,
+    args: LogArgs,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let newest = async |states: &str| {
+        let filter = ExecutionFilter {
+            schedule: Some(name.to_owned()),
+            list: ListFilter {
+                state: Some(states.to_owned()),
+                ..ListFilter::default()
+            },
+            ..ExecutionFilter::default()
+        };
+        let open = client.list_executions(&filter).await?.value.items;
+        let newest = open
+            .into_iter()
+            .max_by_key(|execution| execution.due_at.map(|at| at.0));
+        Ok::<_, Failure>(newest.map(|execution| execution.execution_id))
+    };
+    let mut id = newest("leased").await?;
+    if id.is_none() {
+        id = newest(if args.follow {
+            "ready,backing_off"
+        } else {
+            "backing_off"
+        })
+        .await?;
+    }
+    if id.is_none() {
+        let status = client.get_schedule(name).await?.value.status;
+        id = status
+            .and_then(|status| status.last)
+            .map(|last| last.execution_id);
+    }
+    let Some(id) = id else {
+        let text = format!(
+            "schedule {name} has not run yet; start it with: punctual schedule trigger {name} --follow"
+        );
+        return Err(Failure::Coded(
+            Code::NotFound,
+            Box::new(Failure::other(text)),
+        ));
+    };
+    output.note(&format!("execution {id}"));
+    of_execution(&id, args, client, output).await
+}
+
+/// Prints all output of a new execution until it finishes or `wait` is over. The exit code tells its outcome.
+pub(super) async fn follow_to_end(
+    id: &str,
+    wait: Option<Duration>,
+    client: &Client,
+    output: &Output,
+) -> Result<Code, Failure> {
+    let args = LogArgs {
+        follow: true,
+        attempt: Some("all".to_owned()),
+    };
+    let following = of_execution(id, args, client, output);
+    match wait {
+        Some(wait) => tokio::time::timeout(wait, following)
+            .await
+            .unwrap_or(Ok(Code::StillOpen))?,
+        None => following.await?,
+    };
+    let execution = client.get_execution(id, Duration::ZERO).await?.value;
+    let error = execution
+        .attempts
+        .last()
+        .and_then(|last| last.error.parse::<punctual_wire::WorkerError>().ok());
+    let message = error
+        .and_then(|error| error.message)
+        .map(|text| format!(": {text}"));
+    output.note(&format!(
+        "{id} {}{}",
+        execution.state.as_str(),
+        message.unwrap_or_default()
+    ));
+    Ok(match execution.state {
+        ExecutionState::Succeeded => Code::Ok,
+        _ if execution.finished_at.is_some() => Code::Unsuccessful,
+        _ => Code::StillOpen,
+    })
+}
+
+pub(super) async fn limit(
+    args: LimitLogs,
+    client: &Client,
+    output: &Output,
+) -> Result<(), Failure> {
+    let queue = &args.queue;
+    let answer = match args.reset || args.max_bytes.is_some() {
+        true => client.put_log_limit(queue, args.max_bytes).await?,
+        false => client.get_log_limit(queue).await?,
+    };
+    output.answer(&answer, |limit| {
+        output.line(&match limit.max_bytes {
+            None => format!("{queue} keeps 1 MiB of each attempt's log (the default)"),
+            Some(0) => format!("{queue} keeps no logs"),
+            Some(bytes) => format!("{queue} keeps {bytes} bytes of each attempt's log"),
+        });
+    });
+    Ok(())
+}
+
+/// Writes entries to standard output. When dropped, it leaves the terminal at the start of a line and without a colour.
+struct Printer<'a> {
+    output: &'a Output,
+    /// That of the last entry.
+    attempt: Option<u32>,
+    is_line_open: bool,
+    is_coloured: bool,
+}
+
+impl<'a> Printer<'a> {
+    const fn new(output: &'a Output) -> Self {
+        Self {
+            output,
+            attempt: None,
+            is_line_open: false,
+            is_coloured: false,
+        }
+    }
+
+    /// Returns whether standard output is still open.
+    fn print(&mut self, entry: &LogEntry) -> bool {
+        let before = self.attempt.replace(entry.attempt);
+        if self.output.is_json() {
+            self.output.json(entry);
+            return !self.output.is_closed();
+        }
+        if before.unwrap_or(1) != entry.attempt {
+            self.end_line();
+            self.output.note(&format!("attempt {}", entry.attempt));
+        }
+        if let Some(marker) = entry.marker() {
+            self.end_line();
+            self.output.line(&marker);
+        }
+        // The server has cleaned the text, but the terminal's safety must not depend on the server.
+        let colours = if self.output.has_colours() {
+            Colours::Keep
+        } else {
+            Colours::Remove
+        };
+        let text = terminal::clean(entry.text.as_bytes(), colours);
+        self.is_coloured |= text.contains('\u{1b}');
+        if let Some(last) = terminal::clean(text.as_bytes(), Colours::Remove)
+            .chars()
+            .next_back()
+        {
+            self.is_line_open = last != '\n';
+        }
+        self.output.write_all(text.as_bytes()).is_ok()
+    }
+
+    fn end_line(&mut self) {
+        if std::mem::take(&mut self.is_coloured) {
+            self.output.pass_on(false, b"\x1b[0m");
+        }
+        if std::mem::take(&mut self.is_line_open) {
+            self.output.pass_on(false, b"\n");
+        }
+    }
+}
+
+impl Drop for Printer<'_> {
+    fn drop(&mut self) {
+        self.end_line();
+    }
+}

@@ -1,0 +1,152 @@
+//! A job's log on the worker's side: what handlers write to, and the task that sends it.
+//!
+//! Invariants: writing never waits for the server and never fails; one append is under way at a time; output that no append
+//! has delivered when its handler ends travels with the report.
+
+mod buffer;
+mod carried;
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::Work;
+use super::calls::LeaseCalls;
+use super::held::{Held, Table};
+use punctual_wire::{AppendLogs, LeaseRef, ReportStatus};
+
+pub(super) use buffer::Buffer;
+pub(super) use carried::{post_with_logs, size_of};
+
+/// How long output waits for more, or for the report of a short job.
+const GATHER: Duration = Duration::from_millis(400);
+/// Pause between two appends.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Output in one request. In base64 it stays below nginx's default body limit of 1 MiB.
+const REQUEST_BYTES: usize = 512 * 1024;
+/// Smallest share of a request; with more leases than fit, they take turns.
+const SHARE_MIN: usize = 16 * 1024;
+const LEASES_MAX: usize = 400;
+
+tokio::task_local! {
+    /// The job that the present task runs.
+    pub(super) static CURRENT: Work;
+}
+
+impl Work {
+    /// Adds a line to the job's log, which `punctual execution logs` and the console show. It never blocks or fails. A server
+    /// that does not store logs gets nothing.
+    pub fn log(&self, line: impl std::fmt::Display) {
+        let mut line = line.to_string();
+        if !line.ends_with('\n') {
+            line.push('\n');
+        }
+        self.log_bytes(line.as_bytes());
+    }
+
+    /// Like [`Work::log`], for any bytes. It adds no newline.
+    pub fn log_bytes(&self, bytes: &[u8]) {
+        self.held.log().write(bytes);
+    }
+
+    /// Runs `task` so that [`log_writer`] writes to this job's log. Handlers need it only for tasks that they spawn.
+    pub fn in_scope<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(self.clone(), task)
+    }
+}
+
+/// Writes to standard error, and also to the log of the job that the calling task runs. See [`log_writer`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct LogWriter;
+
+/// Connects `tracing` or `log` to the logs of jobs:
+///
+/// ```text
+/// tracing_subscriber::fmt().with_writer(punctual_client::worker::log_writer).init();
+/// env_logger::builder().target(Target::Pipe(Box::new(log_writer()))).init();
+/// ```
+#[must_use]
+pub const fn log_writer() -> LogWriter {
+    LogWriter
+}
+
+impl Write for LogWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let _outside_a_job = CURRENT.try_with(|work| work.log_bytes(bytes));
+        io::stderr().write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+/// Sends the output of running jobs, for ever.
+pub(super) async fn send_all(table: Arc<Table>, calls: Arc<dyn LeaseCalls>, worker_id: String) {
+    loop {
+        let waiting = |held: Arc<Held>| {
+            let (since, len) = held.log().pending()?;
+            Some((len > SHARE_MIN, since, len, held))
+        };
+        let mut all: Vec<_> = table.all().into_iter().filter_map(waiting).collect();
+        if all.is_empty() {
+            table.logged.notified().await;
+            sleep(PAUSE).await;
+            continue;
+        }
+        let now = Instant::now();
+        all.retain(|(_, since, len, _)| *since + GATHER <= now || *len >= REQUEST_BYTES / 2);
+        // Jobs that print little go first, so that a flood does not delay them.
+        all.sort_by_key(|(is_large, since, ..)| (*is_large, *since));
+        let mut body = AppendLogs::default();
+        body.worker_id.clone_from(&worker_id);
+        let (mut room, count) = (REQUEST_BYTES, all.len().min(LEASES_MAX));
+        for (left, (_, _, len, held)) in (1..=count).rev().zip(all) {
+            let share = (room / left).max(SHARE_MIN).min(room).min(len);
+            if share > 0 {
+                body.logs.extend(held.log().peek(held.reference(), share));
+            }
+            room -= share;
+        }
+        let pause = match body.logs.is_empty() {
+            true => PAUSE,
+            false => append(&table, calls.as_ref(), body).await,
+        };
+        sleep(pause).await;
+    }
+}
+
+/// Sends one request, and returns the pause before the next.
+async fn append(table: &Table, calls: &dyn LeaseCalls, body: AppendLogs) -> Duration {
+    let answer = match calls.append_logs(body).await {
+        Ok(answer) => answer,
+        Err(error) => {
+            tracing::debug!(%error, "logs could not be sent; trying again");
+            let usual = if error.is_transient() {
+                GATHER
+            } else {
+                10 * GATHER
+            };
+            return error.retry_after().unwrap_or(usual);
+        }
+    };
+    for result in answer.results {
+        let lease = LeaseRef {
+            execution_id: result.execution_id,
+            attempt: result.attempt,
+            fencing_token: result.fencing_token,
+        };
+        match (table.get(&lease), result.status) {
+            (Some(held), ReportStatus::Ok) => held.log().acknowledge(result.next_offset),
+            (Some(held), ReportStatus::LeaseLost) => drop(held.log().close(&lease)),
+            (None, _) => {}
+        }
+    }
+    Duration::from_millis(answer.retry_after_ms).max(PAUSE)
+}
+
+#[cfg(test)]
+mod tests;
