@@ -130,6 +130,20 @@ groups:
         annotations:
           summary: A change failed at its provider
           description: "`punctual drift list --sync failed` shows the affected resources."
+      - alert: PunctualJobIsUnhealthy
+        expr: max by (collection, sync) (punctual_collection_resources{sync=~"failing|not_running|missing|stale"}) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "Jobs of collection {{ $labels.collection }} are {{ $labels.sync }}"
+          description: "`punctual drift list -c {{ $labels.collection }}` shows the jobs and what to do."
+      - alert: PunctualPlanIsUnfinished
+        expr: max by (collection) (punctual_plans_unfinished) > 0
+        for: 10m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A plan of collection {{ $labels.collection }} is only partly applied"
+          description: "`punctual status` names the plan. Finish it with `punctual apply --plan HASH`, or reject it."
       - alert: PunctualStepIsUnknown
         expr: max(punctual_step_unknown_age_seconds) > 300
         labels: { severity: page }

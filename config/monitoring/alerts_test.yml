@@ -67,8 +67,11 @@ tests:
       - { series: 'punctual_step_unknown_age_seconds', values: "0+60x30" }
       - { series: 'punctual_resources{sync="quarantined"}', values: "1x30" }
       - { series: 'punctual_provider_stale{provider="pg"}', values: "1x30" }
+      - { series: 'punctual_collection_resources{collection="ops",sync="failing"}', values: "1x30" }
+      - { series: 'punctual_collection_resources{collection="ops",sync="in_sync"}', values: "9x30" }
+      - { series: 'punctual_plans_unfinished{collection="ops"}', values: "1x30" }
       - { series: 'punctual_policy_denials{rule="require"}', values: "3x30" }
       - { series: 'punctual_plan_approval_age_seconds', values: "86000+60x30" }
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 3m, exp_samples: [] }
-      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: "{}", value: 8 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: "{}", value: 10 }] }

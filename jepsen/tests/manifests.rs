@@ -84,7 +84,7 @@ async fn the_tutorial_works_as_it_is_written() {
     for text in shown.chain([
         "pruned, held until",
         "drifted: forced by",
-        "spec.priority: 9 -> (default)",
+        "spec.priority: 9 -> (not set)",
     ]) {
         assert!(said.contains(text), "{text}\nis not in\n{said}");
     }

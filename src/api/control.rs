@@ -7,6 +7,7 @@
 //! 2. Nothing here is a gate: apply checks each step again (`state::control`). Checks here make refusals come before the first change.
 
 pub(crate) mod applying;
+mod expressions;
 mod foreign;
 pub(crate) mod health;
 pub mod inherited;
@@ -16,9 +17,12 @@ pub(crate) mod planning;
 pub(crate) mod policy;
 mod provider;
 mod reporting;
+mod retrying;
+mod runs;
 mod scanning;
 pub mod schema;
 pub(crate) mod shown;
+pub(crate) mod summary;
 
 use crate::access::Right;
 use crate::call::Call;

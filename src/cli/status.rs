@@ -48,6 +48,7 @@ fn way(concern: &Concern, own: &str) -> String {
         ConcernObject::Operation => "operation get",
         ConcernObject::Resources => "drift list --sync",
         ConcernObject::Provider => return "provider list".to_owned(),
+        ConcernObject::Plans if concern.condition == "unfinished" => "plans get",
         ConcernObject::Plans => return "plans list".to_owned(),
     };
     let other = concern.tenant.as_deref().filter(|tenant| *tenant != own);

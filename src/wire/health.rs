@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{
-    ControlSummary, DriftClass, Extended, Instant, ProviderJob, ResourceHealth, SyncState,
+    ControlSummary, DriftClass, Extended, Instant, ProviderJob, ResourceHealth, StepKind, SyncState,
 };
 
 /// The values of [`ResourceHealthAdded::health`] that are not sync states.
@@ -62,10 +62,14 @@ impl FullHealth {
     pub fn severity(&self) -> Severity {
         let health = &self.base;
         let is_ignored = (health.drift.as_ref()).is_some_and(|it| it.class == DriftClass::Ignore);
-        let is_waiting = health
-            .operation
-            .as_ref()
-            .is_none_or(|it| it.next_at.is_some() || it.present_step().is_none());
+        let is_waiting = health.operation.as_ref().is_none_or(|it| {
+            // The new job of a move is already running during its last two steps.
+            let is_in_effect = matches!(
+                it.present_step(),
+                None | Some(StepKind::Soak | StepKind::DeleteSource)
+            );
+            it.next_at.is_some() || (is_in_effect && it.blocked.is_none())
+        });
         match (self.state(), health.sync) {
             (health_state::FAILING | health_state::NOT_RUNNING, _) => Severity::NotWorking,
             (_, SyncState::InSync) => Severity::Fine,

@@ -16,7 +16,7 @@ const BY_HAND: &str = "
     select cron.schedule('twin', '0 0 1 1 *', 'select 0');
     alter role punctual bypassrls;
     set role punctual;
-    select cron.unschedule('deleted'), cron.schedule('@yearly', 'select 1'), cron.schedule('by hand', '@yearly', 'select 1')";
+    select cron.unschedule('deleted'), cron.schedule('0 0 1 1 *', 'select 1'), cron.schedule('by hand', '0 0 1 1 *', 'select 1')";
 
 fn named(name: &str, cron: &str) -> Value {
     job(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
+use super::expressions::{is_classic, never_runs};
 use super::manifest::{Checker, check_name, wrong};
 use super::{policy, provider, shown};
 use crate::issues::{At, Issues};
@@ -12,7 +13,7 @@ use punctual_calendar::Compiled;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::control::{
-    ChangeWindow, DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName,
+    ChangeAction, ChangeWindow, DesiredState, NATIVE, PlannedChange, ResourceKind, ResourceName,
 };
 use punctual_model::provider::{ForeignOptions, ObservedJob, ProviderType};
 use punctual_state::control::Registry;
@@ -98,41 +99,6 @@ pub(super) fn options(
     })
 }
 
-/// Five fields or an alias, as Vixie cron reads them.
-fn is_classic(cron: &str) -> bool {
-    const ALIASES: [&str; 7] = [
-        "@yearly",
-        "@annually",
-        "@monthly",
-        "@weekly",
-        "@daily",
-        "@midnight",
-        "@hourly",
-    ];
-    let is_value = |text: &str| {
-        text.parse::<u8>().is_ok()
-            || (text.len() == 3 && text.chars().all(|letter| letter.is_ascii_alphabetic()))
-    };
-    let is_item = |item: &str| {
-        let (range, step) = item
-            .split_once('/')
-            .map_or((item, None), |(range, step)| (range, Some(step)));
-        let ends = range.split_once('-');
-        let wraps = ends.is_some_and(|(from, to)| matches!((from.parse::<u8>(), to.parse::<u8>()), (Ok(from), Ok(to)) if from > to));
-        range == "*"
-            || (!wraps
-                && ends.map_or(step.is_none() && is_value(range), |(from, to)| {
-                    is_value(from) && is_value(to)
-                }))
-    };
-    ALIASES.contains(&cron)
-        || (cron.split_whitespace().count() == 5
-            && cron
-                .split_whitespace()
-                .flat_map(|field| field.split(','))
-                .all(is_item))
-}
-
 /// Refuses what a provider of this type would reject, or accept and get wrong.
 pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Result<(), Error> {
     let (required, optional): (&[&str], _) = match kind {
@@ -158,9 +124,13 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
             ),
             "cron" if !is_line(value) || !value.as_str().is_some_and(is_classic) => {
                 format!(
-                    "{what} reads five fields of values, rising ranges and steps, and no seconds; at most \"* * * * *\", {HERE}"
+                    "{what} reads only five fields of values, ranges and steps, and no seconds; rewrite the expression, {HERE}"
                 )
             }
+            "cron" => match value.as_str().and_then(|cron| never_runs(kind, cron)) {
+                Some(why) => why,
+                None => continue,
+            },
             "user" | "command" if !is_line(value) => {
                 "must be one line of text; put more into a script".to_owned()
             }
@@ -227,6 +197,22 @@ impl Checker {
         });
         rule.map(|rule| policy::openings(&rule, &self.zones))
             .transpose()
+    }
+
+    /// Checks a job that a provider has, as a plan would check its manifest.
+    ///
+    /// # Errors
+    /// `invalid_request`, with places inside `spec`.
+    pub fn job_at(&self, kind: ProviderType, job: &wire::ProviderJob) -> Result<(), Error> {
+        let desired = DesiredState {
+            spec: self.job(&job.spec.parse().unwrap_or_default())?,
+            foreign: Some(ForeignOptions {
+                external_name: job.name.clone(),
+                ..ForeignOptions::default()
+            }),
+            ..DesiredState::default()
+        };
+        check_abilities(kind, &desired)
     }
 
     pub(super) fn job(&self, spec: &Value) -> Result<String, Error> {
@@ -304,6 +290,19 @@ pub(super) struct Review {
 }
 
 impl Review {
+    /// A pruned provider takes no more schedules, or it could never be deleted.
+    fn check_not_pruned(&self, registry: Registry<'_>, provider: &str) -> Result<(), Error> {
+        let row = registry.resource(&ResourceName::new(ResourceKind::Provider, provider))?;
+        if row.is_some_and(|row| row.held_until.is_some()) && !self.providers.contains_key(provider)
+        {
+            let detail = format!(
+                "the provider {provider} was pruned and is being deleted; restore its manifest, or use another provider"
+            );
+            return Err(wrong("", "provider_not_found", detail));
+        }
+        Ok(())
+    }
+
     /// Also lets `before` say whether the job is disabled.
     pub(super) fn check(
         &mut self,
@@ -362,6 +361,10 @@ impl Review {
                 "duplicate",
                 "another manifest has the same provider and external_name; change one",
             ));
+        }
+        let stays = (change.before.as_ref()).is_some_and(|it| it.provider == after.provider);
+        if !stays || change.action != ChangeAction::Update {
+            self.check_not_pruned(registry, &after.provider)?;
         }
         check_abilities(kind, after)?;
         complete_before(registry, change)

@@ -1,26 +1,25 @@
-//! The health of resources and providers, towards answers.
+//! The health of resources and providers. [`Onlooker::health`] is the only source of a resource's health: the API, the
+//! command line, the console and the metrics all show its result.
 //!
 //! Invariant: none of it is stored. It follows from the rows and the time, so a dead worker makes things stale without a timer.
 
 use std::ops::ControlFlow;
 
 use super::shown::{self, attribution};
-use crate::Api;
+use super::{expressions, runs};
 use crate::access::Rights;
 use crate::problem::Error;
-use punctual_base::time::{Millis, Timestamp};
+use punctual_base::time::Timestamp;
 use punctual_model::brake::{Brake, BrakeScope, BrakeState};
-use punctual_model::control::{
-    Evaluation, PlanStatus, PlannedChange, ResourceName, ResourceSpec, RuleEffect, plan_id,
-};
+use punctual_model::control::{PlannedChange, ResourceKind, ResourceName, ResourceSpec, plan_id};
 use punctual_model::provider::{
     BlockedBy, DriftClass, DriftKind, ProviderInstance, QuarantineCause, Reconciliation,
     StepPurpose, StepStatus,
 };
 use punctual_state::desired::freeze::spec_hash;
-use punctual_state::desired::{drift, gate, steps};
+use punctual_state::desired::{drift, steps};
 use punctual_state::reader::Reader;
-use punctual_wire::{self as wire, SyncState, limits, system};
+use punctual_wire::{self as wire, FullHealth, SyncState, limits, system};
 
 /// Who looks at which state, and when.
 pub(crate) struct Onlooker<'a> {
@@ -161,16 +160,55 @@ impl Onlooker<'_> {
         })
     }
 
-    pub(crate) fn health(&self, spec: &ResourceSpec) -> Result<wire::ResourceHealth, Error> {
-        let (registry, mut health) = (self.reader.registry(), of_own(spec));
-        let Some(row) = registry.reconciliation(&spec.name)? else {
-            return Ok(health);
+    /// Joins the state of a resource's definition with the evidence of its runs.
+    pub(crate) fn health(&self, spec: &ResourceSpec) -> Result<FullHealth, Error> {
+        let row = self.reader.registry().reconciliation(&spec.name)?;
+        let mut base = match &row {
+            Some(row) => self.sync_at_provider(spec, row)?,
+            None => of_own(spec),
         };
+        if spec.name.kind == ResourceKind::Provider && base.sync == SyncState::Deleting {
+            base.action = self.in_use(&spec.name.name)?;
+        }
+        let is_soaking = base.sync == SyncState::Pending && row.iter().any(runs::is_soaking);
+        let finding = match row.as_ref().filter(|_| spec.desired.foreign.is_some()) {
+            _ if base.sync != SyncState::InSync && !is_soaking => None,
+            Some(row) => runs::at_provider(row, self.rights.sees_payloads()),
+            None => runs::in_this_scheduler(self.reader, spec, self.now)?,
+        };
+        let mut added = wire::ResourceHealthAdded::default();
+        let state = finding.as_ref().map_or(base.sync.as_str(), |it| it.health);
+        state.clone_into(&mut added.health);
+        if let Some(runs::Finding { problem, fix, .. }) = finding {
+            let others = base.action.iter().map(|other| format!("; {other}"));
+            base.action = Some(format!("{problem}: {fix}") + &others.collect::<String>());
+            added.run_problem = Some(problem);
+        }
+        Ok(FullHealth::new(base, added))
+    }
+
+    /// Why a pruned provider cannot be deleted.
+    fn in_use(&self, provider: &str) -> Result<Option<String>, Error> {
+        let names = self.reader.registry().externals(provider)?;
+        let count = names.iter().filter(|it| it.resource.is_some()).count();
+        Ok((count > 0).then(|| {
+            format!(
+                "it is deleted only when it has no schedules, and {count} remain: prune or move them, or restore its manifest"
+            )
+        }))
+    }
+
+    fn sync_at_provider(
+        &self,
+        spec: &ResourceSpec,
+        row: &Reconciliation,
+    ) -> Result<wire::ResourceHealth, Error> {
+        let (registry, mut health) = (self.reader.registry(), of_own(spec));
         let provider = registry
             .provider(row.watched().unwrap_or_default().0)?
             .unwrap_or_default();
         let (shown, checkpoint) = (self.provider(&provider), &row.checkpoint);
-        let operation = self.operation(spec, &row, &shown);
+        let operation = self.operation(spec, row, &shown);
         if let Some((at, name)) = row.site.address().or(row.watched()) {
             // A scan vouches for what it had no doubt about.
             let seen_at = checkpoint
@@ -191,18 +229,27 @@ impl Onlooker<'_> {
                 token: sent.map(|sent| sent.token.clone()),
                 sent_at: sent.map(|sent| sent.at.into()),
             });
-            let is_scanned = operation.status == StepStatus::Succeeded
-                && row.operation.blocked.is_none()
-                && !shown.stale;
-            health.sync = sync(&row, operation.status, health.fresh || is_scanned);
-            health.action = advice(&row, &operation)
+            health.sync = sync(row, &operation, health.fresh);
+            health.action = advice(row, &operation)
                 .or(shown.action.filter(|_| health.sync != SyncState::InSync));
-            (health.drift, health.quarantine) = (self.drift(&row), row.quarantine);
+            (health.drift, health.quarantine) = (self.drift(row), row.quarantine);
             health.paused_until = row
                 .paused_until
                 .filter(|until| self.now < *until)
                 .map(Into::into);
-            health.flaps = drift::flaps(&row, self.now).len() as u64;
+            health.flaps = drift::flaps(row, self.now).len() as u64;
+            // Plans reject such an expression, but an earlier release may have applied it.
+            if health.sync == SyncState::InSync
+                && drift::is_enabled(&spec.desired)
+                && let Some(why) = expressions::job_never_runs(shown.kind, &spec.desired.spec)
+            {
+                (health.sync, health.action) = (SyncState::Drifted, Some(why));
+                health.drift = Some(wire::Drift {
+                    kind: DriftKind::Ineffective,
+                    since: spec.updated.at.into(),
+                    ..wire::Drift::default()
+                });
+            }
         }
         Ok(wire::ResourceHealth {
             operation: Some(operation),
@@ -215,7 +262,7 @@ impl Onlooker<'_> {
         &self,
         collection: Option<&str>,
         mut after: Option<ResourceName>,
-        mut visit: impl FnMut(&ResourceSpec, wire::ResourceHealth) -> Result<ControlFlow<()>, Error>,
+        mut visit: impl FnMut(&ResourceSpec, FullHealth) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
         loop {
             let mut page = self.reader.registry().resources(
@@ -258,13 +305,17 @@ fn of_own(spec: &ResourceSpec) -> wire::ResourceHealth {
     }
 }
 
-fn sync(row: &Reconciliation, status: StepStatus, is_fresh: bool) -> SyncState {
-    match (status, row.drift) {
+fn sync(row: &Reconciliation, operation: &wire::ResourceOperation, is_fresh: bool) -> SyncState {
+    // A repair that waits for people is not progress: the job is still drifted.
+    let is_held = row.drift.is_some() && operation.approvals_missing > 0;
+    match (operation.status, row.drift) {
         _ if row.quarantine.is_some() => SyncState::Quarantined,
         (StepStatus::Failed | StepStatus::Cancelled, _) => SyncState::Failed,
         (StepStatus::Unknown, _) => SyncState::Unknown,
         _ if row.operation.purpose == StepPurpose::Delete => SyncState::Deleting,
-        (StepStatus::Queued | StepStatus::Blocked | StepStatus::Sending, _) => SyncState::Pending,
+        (StepStatus::Queued | StepStatus::Blocked | StepStatus::Sending, _) if !is_held => {
+            SyncState::Pending
+        }
         (_, Some((DriftKind::Missing, ..))) => SyncState::Missing,
         (_, Some((DriftKind::Duplicate, ..))) => SyncState::Duplicate,
         (_, Some(_)) => SyncState::Drifted,
@@ -309,7 +360,7 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
             row.drift,
         ) {
             (StepStatus::Failed, ..) => format!(
-                "its step failed at {provider}: read the last error, then change the manifest or run `punctual drift fix`"
+                "its step failed at {provider}: fix the cause of the last error, then run `punctual apply` or `punctual drift fix`"
             ),
             (StepStatus::Cancelled, ..) => format!(
                 "its operation was abandoned: look at {provider}, then run `punctual drift fix` or prune it"
@@ -328,6 +379,9 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
                     "policy {} blocks the change ({}): wait, or change the manifest or the policy",
                     finding.policy, finding.detail
                 )
+            }
+            (_, Some(BlockedBy::DueTime), _) if runs::is_soaking(row) => {
+                "the move keeps the old job, disabled, until a run of the new job succeeds: check the new job and its worker, or run `punctual resource undo`".to_owned()
             }
             _ if row.operation.blocked == Some(BlockedBy::Paused) => {
                 "the resource is paused: run `punctual resource resume`".to_owned()
@@ -350,84 +404,4 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
             _ => return None,
         },
     )
-}
-
-fn count_denial(summary: &mut wire::ControlSummary, evaluation: &Evaluation) {
-    if let Some(finding) = evaluation
-        .findings
-        .first()
-        .filter(|_| gate::says(evaluation, RuleEffect::Deny))
-    {
-        *summary.denials.entry(finding.rule.clone()).or_default() += 1;
-    }
-}
-
-impl Api {
-    /// Reads every resource and plan: call it away from the async threads.
-    pub(crate) fn control_summary(&self) -> Result<wire::ControlSummary, Error> {
-        let (now, copy) = (self.leader.now(), self.replica.rehearsal()?);
-        let reader = copy.read();
-        let (onlooker, registry) = (
-            Onlooker {
-                reader: &reader,
-                rights: &Rights::everything(),
-                now,
-            },
-            reader.registry(),
-        );
-        let mut summary = wire::ControlSummary {
-            resources: SyncState::ALL
-                .iter()
-                .map(|state| (state.as_str().to_owned(), 0))
-                .collect(),
-            providers: registry
-                .providers()?
-                .iter()
-                .map(|row| onlooker.provider(row))
-                .collect(),
-            ..wire::ControlSummary::default()
-        };
-        let age = |oldest: &mut u64, since: Timestamp| *oldest = now.since(since).0.max(*oldest);
-        onlooker.walk(None, None, |spec, health| {
-            *summary
-                .resources
-                .entry(health.sync.as_str().to_owned())
-                .or_default() += 1;
-            if let Some(drift) = health
-                .drift
-                .filter(|drift| drift.class != DriftClass::Ignore)
-            {
-                age(&mut summary.drift_age_ms, drift.since.0.logged());
-            }
-            if health.sync != SyncState::InSync
-                && let Some(row) = registry
-                    .reconciliation(&spec.name)?
-                    .filter(|row| row.step().is_some() && row.operation.due_at <= now)
-            {
-                summary.backlog += 1;
-                age(&mut summary.backlog_age_ms, row.operation.due_at);
-                age(
-                    &mut summary.unknown_age_ms,
-                    row.may_have_applied.map_or(now, |sent| sent.at),
-                );
-                count_denial(&mut summary, &row.operation.evaluation);
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        for plan in registry.plans()? {
-            // Planning again keeps the author's time, and renews the expiry.
-            let planned_at = plan.expires_at.minus(Millis(limits::PLAN_LIFE_MS.max));
-            match gate::status(&plan, now) {
-                PlanStatus::AwaitingApproval => {
-                    summary.awaiting_approval += 1;
-                    age(&mut summary.approval_age_ms, plan.author.at);
-                }
-                PlanStatus::Denied if now.since(planned_at) < Millis::hours(1) => {
-                    count_denial(&mut summary, &plan.evaluation)
-                }
-                _ => {}
-            }
-        }
-        Ok(summary)
-    }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::manifest::{Checker, check_name, note_below, wrong};
-use super::{foreign, inherited, native, person, shown};
+use super::{foreign, inherited, native, person, retrying, shown};
 use crate::Api;
 use crate::actions::{Purpose, ROUNDS, unexpected};
 use crate::call::Call;
@@ -248,7 +248,7 @@ impl Api {
         );
         let reader = copy.read();
         let registry = reader.registry();
-        let asked = match source {
+        let mut asked = match source {
             Source::Manifests(body) => Asked::of_manifests(body, &reader, &checker)?,
             Source::History(body) => Asked::of_history(body, registry)?,
             Source::Drift(name) => Asked {
@@ -257,8 +257,11 @@ impl Api {
                 ..Asked::default()
             },
         };
-        let mut planned =
-            plan(&asked.request, &asked.present(&reader, &checker)?).map_err(shown::refused)?;
+        let mut present = asked.present(&reader, &checker)?;
+        if matches!(source, Source::Manifests(_)) {
+            retrying::adjust(registry, &mut asked.request, &mut present)?;
+        }
+        let mut planned = plan(&asked.request, &present).map_err(shown::refused)?;
         let mut review = foreign::Review::default();
         for change in &mut planned.changes {
             review

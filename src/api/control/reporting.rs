@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::manifest::{Checker, schedule_id};
+use super::runs::{self, History};
 use super::{foreign, native};
 use crate::Api;
 use crate::actions::Purpose;
@@ -159,15 +160,20 @@ impl Api {
         self: &Arc<Self>,
         call: &Call,
     ) -> Result<wire::StepAnswer, Error> {
-        let (body, mut issues): (wire::StepReport, _) = (call.body()?, Issues::default());
-        let seen = observation(&mut issues, body.clone());
+        let (body, mut histories) = runs::read_report::<wire::StepReport>(call)?;
+        let mut issues = Issues::default();
+        let mut seen = observation(&mut issues, body.clone());
         let by = reporter(issues, call, &body.worker_id, &body.lease)?;
         let step = payload(&self.state(call), &by)?;
         let (resource, provider) = (
             ResourceName::parse(&step.resource).unwrap_or_default(),
             by.provider.clone(),
         );
-        let aid = self.aid(call, &resource, seen.job.as_ref())?;
+        let mut aid = self.aid(call, &resource, seen.job.as_ref())?;
+        let job_runs = histories.pop_first().map(|(_, runs)| runs);
+        if let Some(wait) = self.judge_runs(call, &resource, seen.job.as_mut(), job_runs)? {
+            aid.wait = wait;
+        }
         let command = ReportStep {
             by,
             resource: resource.clone(),
@@ -212,6 +218,37 @@ impl Api {
                 deadline_ms: deadline.0,
             });
         Ok(wire::StepAnswer { send })
+    }
+
+    /// Adds the verdict on its runs to `job`. Returns how long they hold up the resource's move.
+    fn judge_runs(
+        &self,
+        call: &Call,
+        name: &ResourceName,
+        job: Option<&mut ObservedJob>,
+        job_runs: Option<wire::JobRuns>,
+    ) -> Result<Option<Millis>, Error> {
+        let checker = &self.checker(self.leader.now())?;
+        let reader = self.state(call);
+        let Some(row) = &reader.registry().reconciliation(name)? else {
+            return Ok(None);
+        };
+        let job_runs = job_runs.filter(|_| reader.cluster.level() >= 3);
+        let (Some(job), Some(job_runs), Some((provider, _))) = (job, &job_runs, row.watched())
+        else {
+            return runs::soak_wait(&reader, row, None, checker.now);
+        };
+        let provider = reader.registry().provider(provider)?.unwrap_or_default();
+        let history = History {
+            checker,
+            provider: &provider.settings,
+            row,
+            job,
+            runs: job_runs,
+        };
+        let wait = runs::soak_wait(&reader, row, Some(&history), checker.now)?;
+        job.run_problem = history.problem();
+        Ok(wait)
     }
 
     fn aid(

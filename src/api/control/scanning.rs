@@ -3,24 +3,27 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::manifest::{Checker, schedule_id};
+use super::native;
 use super::reporting::{cut, observed, reporter};
+use super::runs::{self, Histories, History};
 use crate::Api;
 use crate::actions::Purpose;
 use crate::call::Call;
 use crate::issues::{At, Issues};
-use crate::problem::Error;
+use crate::problem::{Code, Error};
 use punctual_base::time::Timestamp;
 use punctual_model::command::provider::{RecordScan, ScanEnd};
-use punctual_model::control::PART_CHANGES;
-use punctual_model::provider::{ObservedJob, StepStatus};
+use punctual_model::command::schedules::TriggerSchedule;
+use punctual_model::control::{PART_CHANGES, ResourceKind, ResourceName};
+use punctual_model::policy::Overlap;
+use punctual_model::provider::{ObservedJob, ProviderSettings, Reconciliation, StepStatus};
 use punctual_state::desired::drift;
 use punctual_state::reader::Reader;
 use punctual_wire::{self as wire, limits, system};
 
 /// So many of the largest jobs fit into a command.
 const JOBS_AT_ONCE: usize = 12;
-/// Of fewer jobs than this, half may well be deleted at once: those that a short scan lacks are observed all the same.
-const FEW: usize = 4;
 
 impl Api {
     pub(crate) async fn report_scan(
@@ -67,8 +70,8 @@ impl Api {
     }
 
     fn read_scan(&self, call: &Call) -> Result<RecordScan, Error> {
-        let (body, mut issues, at): (wire::ScanReport, _, _) =
-            (call.body()?, Issues::default(), At::Root.key("jobs"));
+        let (body, histories) = runs::read_report::<wire::ScanReport>(call)?;
+        let (mut issues, at) = (Issues::default(), At::Root.key("jobs"));
         if body.jobs.is_some() == body.error.is_some() {
             issues.add(&at, "invalid", "give either jobs or error");
         }
@@ -78,11 +81,7 @@ impl Api {
             if (1..=limits::JOB_NAME_BYTES.longest()).contains(&job.name.len()) {
                 jobs.insert(
                     job.name.clone(),
-                    ObservedJob {
-                        changed_at: None,
-                        last_run_at: None,
-                        ..observed(&mut issues, &at.index(index), job)
-                    },
+                    observed(&mut issues, &at.index(index), job),
                 );
             }
         }
@@ -94,33 +93,119 @@ impl Api {
             end: cut(body.error).map(ScanEnd::Failed),
         };
         if scan.end.is_none() {
-            compare(&self.replica.rehearsal()?.read(), jobs, &mut scan)?;
+            let listing = Listing {
+                checker: self.checker(self.leader.now())?,
+                jobs,
+                histories,
+            };
+            compare(&self.replica.rehearsal()?.read(), listing, &mut scan)?;
         }
         Ok(scan)
     }
+
+    /// Starts a scan of the provider, unless one is already waiting for a worker.
+    pub(crate) async fn request_scan(self: &Arc<Self>, call: &Call) -> Result<(), Error> {
+        let queue = call.queue()?;
+        let scans = ResourceName::new(
+            ResourceKind::Schedule,
+            format_args!("{}/{queue}", system::TENANT),
+        );
+        let is_reached = queue.as_str().starts_with(system::QUEUE_PREFIX)
+            && call.rights.reaches_tenant(system::TENANT);
+        let is_waiting = match is_reached {
+            true => has_waiting_run(&self.state(call), &scans)?,
+            false => None,
+        };
+        let Some(is_waiting) = is_waiting else {
+            let detail = "no provider has this queue; apply a manifest of kind Provider";
+            return Err(Error::new(Code::ResourceNotFound, detail));
+        };
+        if !is_waiting {
+            let (tenant, id) = schedule_id(&scans)?;
+            let command = TriggerSchedule {
+                tenant,
+                id,
+                payload: None,
+                // A scan that is running may have read the job before it changed.
+                overlap: Some(Overlap::Allow),
+                traceparent: None,
+            };
+            self.carry_or_refuse(call, &Purpose::unkeyed(None), command.into())
+                .await?;
+        }
+        Ok(())
+    }
 }
 
-/// Notes in `scan` how `jobs` differ from what is known.
-fn compare(
-    reader: &Reader<'_>,
-    mut jobs: BTreeMap<String, ObservedJob>,
-    scan: &mut RecordScan,
-) -> Result<(), Error> {
+/// `None`: there is no such schedule.
+fn has_waiting_run(reader: &Reader<'_>, name: &ResourceName) -> Result<Option<bool>, Error> {
+    Ok(native::schedule(reader, name)?.map(|(schedule, status)| {
+        let mut open = status.open.iter();
+        open.any(|id| reader.lease(schedule.tenant, id).is_none())
+    }))
+}
+
+/// The jobs that a provider listed.
+struct Listing {
+    checker: Checker,
+    jobs: BTreeMap<String, ObservedJob>,
+    histories: Histories,
+}
+
+impl Listing {
+    /// Whether a job whose operation has succeeded differs from its last observation, in its definition or in its runs.
+    fn has_changed(
+        &self,
+        provider: &ProviderSettings,
+        row: &Reconciliation,
+        job: Option<&ObservedJob>,
+    ) -> bool {
+        let last = row.checkpoint.observed.as_ref();
+        let runs = row.watched().and_then(|(_, name)| self.histories.get(name));
+        let found = job.zip(runs).and_then(|(job, runs)| {
+            let history = History {
+                checker: &self.checker,
+                provider,
+                row,
+                job,
+                runs,
+            };
+            history.problem()
+        });
+        let known = last.and_then(|job| job.run_problem.as_ref());
+        last.map(drift::observed_hash) != job.map(drift::observed_hash)
+            || known.map(|it| it.has_failed) != found.map(|it| it.has_failed)
+    }
+}
+
+/// Times change with every run, and would put every unmanaged job into the log again.
+fn without_times(job: ObservedJob) -> ObservedJob {
+    ObservedJob {
+        changed_at: None,
+        last_run_at: None,
+        ..job
+    }
+}
+
+/// Notes in `scan` how the listed jobs differ from what is known.
+fn compare(reader: &Reader<'_>, mut listing: Listing, scan: &mut RecordScan) -> Result<(), Error> {
     let (registry, provider) = (reader.registry(), scan.by.provider.as_str());
     let lease = reader
         .tenant_numbers
         .get(system::TENANT)
         .and_then(|no| reader.lease(*no, &scan.by.lease.execution));
-    let settle = registry
-        .provider(provider)?
-        .unwrap_or_default()
-        .settings
-        .settle;
-    let shows_all_until = lease.map_or(Timestamp::MIN, |lease| lease.granted_at.minus(settle));
-    let (mut known, mut found, mut unmanaged, mut lacking) = (0, 0, 0, Vec::new());
+    if reader.cluster.level() < 3 {
+        listing.histories.clear();
+    }
+    let settings = registry.provider(provider)?.unwrap_or_default().settings;
+    let shows_all_until = lease.map_or(Timestamp::MIN, |lease| {
+        lease.granted_at.minus(settings.settle)
+    });
+    let (mut known, mut found, mut unmanaged) = (0, 0, 0);
     for entry in registry.externals(provider)? {
-        let job = jobs.remove(&entry.name);
+        let job = listing.jobs.remove(&entry.name);
         let Some(name) = entry.resource else {
+            let job = job.map(without_times);
             unmanaged += u64::from(job.is_some());
             scan.unmanaged
                 .extend((job != entry.unmanaged).then_some((entry.name, job)));
@@ -136,31 +221,25 @@ fn compare(
             found += usize::from(job.is_some());
         }
         let is_suspect = match is_at_rest {
-            true => last.map(drift::observed_hash) != job.as_ref().map(drift::observed_hash),
+            // If its last read was cancelled, no scan has vouched for it since.
+            true => row.execution.is_some() || listing.has_changed(&settings, &row, job.as_ref()),
             false => row.step().is_some() && row.quarantine.is_none(),
         };
+        // Even a scan that is not trusted has its suspects read. Only that read can mark a job as missing.
         if is_suspect && registry.step_execution(reader, &row)?.is_none() {
-            if is_at_rest && job.is_none() {
-                &mut lacking
-            } else {
-                &mut scan.suspects
-            }
-            .push(name);
+            scan.suspects.push(name);
         }
     }
-    let is_short = found * 2 < known;
-    if !is_short || known < FEW {
-        scan.suspects.append(&mut lacking);
-    }
-    if is_short {
+    if found * 2 < known {
         scan.unmanaged.clear();
         scan.end = Some(ScanEnd::Short(format!(
-            "the scan listed {found} of {known} managed jobs; if the others are really gone, reconcile or repair them"
+            "the scan listed only {found} of {known} managed jobs; the others are now read one by one"
         )));
     } else {
-        scan.end = Some(ScanEnd::Complete(unmanaged + jobs.len() as u64));
+        scan.end = Some(ScanEnd::Complete(unmanaged + listing.jobs.len() as u64));
+        let new = listing.jobs.into_iter();
         scan.unmanaged
-            .extend(jobs.into_iter().map(|(name, job)| (name, Some(job))));
+            .extend(new.map(|(name, job)| (name, Some(without_times(job)))));
     }
     Ok(())
 }

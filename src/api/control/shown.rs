@@ -111,7 +111,7 @@ fn detail(plan: &ChangePlan, now: Timestamp) -> String {
         PlanStatus::Empty => "nothing changes".to_owned(),
         PlanStatus::Approved => "it can be applied".to_owned(),
         PlanStatus::Applying => "apply it again for the rest".to_owned(),
-        PlanStatus::Succeeded => return "all changes are applied".to_owned(),
+        PlanStatus::Succeeded => return "all changes were saved".to_owned(),
     };
     match plan.applied {
         0 => text,

@@ -113,8 +113,10 @@ fn paused(pause: &PauseInfo) -> String {
     }
 }
 
-fn control(summary: &wire::ControlSummary) -> Vec<Concern> {
-    use wire::SyncState::{Drifted, Duplicate, Failed, Missing, Quarantined};
+fn control(whole: &wire::FullSummary) -> Vec<Concern> {
+    use wire::SyncState::{Drifted, Duplicate, Failed, Missing, Quarantined, Stale};
+    use wire::health_state::{FAILING, NOT_RUNNING};
+    let summary = &whole.base;
     let counted = |object, id: &str, count: u64, noun: &str| Concern {
         count,
         ..concern(
@@ -130,14 +132,24 @@ fn control(summary: &wire::ControlSummary) -> Vec<Concern> {
         summary.awaiting_approval,
         "plan",
     )];
-    for state in [Quarantined, Failed, Missing, Duplicate, Drifted] {
-        // Drift that is ignored has no age.
-        if summary.drift_age_ms > 0 || matches!(state, Quarantined | Failed) {
-            let count = summary.resources.get(state.as_str());
-            all.extend(count.map(|count| {
-                counted(About::Resources, state.as_str(), *count, "managed resource")
-            }));
-        }
+    let mut states = Vec::from([Quarantined, Failed, Stale].map(wire::SyncState::as_str));
+    states.extend([FAILING, NOT_RUNNING]);
+    // Drift that is ignored has no age.
+    if summary.drift_age_ms > 0 {
+        states.extend([Missing, Duplicate, Drifted].map(wire::SyncState::as_str));
+    }
+    for state in states {
+        let count = summary.resources.get(state).copied().unwrap_or_default();
+        all.push(counted(About::Resources, state, count, "managed resource"));
+    }
+    for (collection, it) in &whole.added.collections {
+        all.extend(it.unfinished_plans.iter().map(|plan| {
+            let detail = format!("Plan {plan} of collection {collection} is only partly applied");
+            Concern {
+                count: 1,
+                ..concern(About::Plans, plan, "unfinished", detail)
+            }
+        }));
     }
     all.retain(|concern| concern.count > 0);
     for it in summary.providers.iter().filter(|it| it.stale) {

@@ -192,7 +192,9 @@ async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let plan = shown::plan_row(api.state(&call).registry(), call.part("plan"))?;
-    Reply::json(200, &shown::plan(&plan, api.leader.now()))
+    let plan = shown::plan(&plan, api.leader.now());
+    let shown = api.long_read(move |api| api.with_outcomes(&call, vec![plan]));
+    Reply::json(200, &shown.await?.first())
 }
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -205,10 +207,16 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .iter()
         .rev()
         .filter(|plan| wanted.is_none_or(|name| name == plan.frozen.collection));
-    page_of(
-        &query,
-        plans.map(|plan| (descending(plan.revision.number()), shown::plan(plan, now))),
-    )
+    let keyed = plans.map(|plan| (descending(plan.revision.number()), plan));
+    // Only the plans of this page are given an outcome, because that reads their collections.
+    let start = query.position.as_deref().unwrap_or_default();
+    let (keys, page): (Vec<_>, Vec<_>) = keyed
+        .filter(|(key, _)| key.as_bytes() > start)
+        .take(query.page_size + 1)
+        .map(|(key, plan)| (key, shown::plan(plan, now)))
+        .unzip();
+    let page = api.long_read(move |api| api.with_outcomes(&call, page));
+    page_of(&query, keys.into_iter().zip(page.await?))
 }
 
 /// A name by which larger numbers come first.

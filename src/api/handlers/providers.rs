@@ -9,6 +9,7 @@ use crate::Api;
 use crate::access::Right;
 use crate::call::Call;
 use crate::control::health::Onlooker;
+use crate::control::summary::health_states;
 use crate::control::{person, shown};
 use crate::cursor::ListQuery;
 use crate::issues::{At, Issues};
@@ -45,6 +46,14 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .takes::<wire::ScanReport>()
         .gives::<wire::ScanAnswer>(200, "The scan's result. The lease has ended."),
+        report(
+            "/v1/queues/{queue}/scans:request",
+            "requestScan",
+            handler!(request_scan),
+            "Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting.",
+        )
+        .gives_bare(204, "A scan is waiting for a worker.", "")
+        .refuses(&[Code::ResourceNotFound]),
         Route::new(
             "POST",
             "/v1/resources/{resource}:steer",
@@ -105,7 +114,7 @@ fn reads() -> [Route; 5] {
         .param(
             "sync",
             "string",
-            "One sync state, or `all`. Default: every state except `in_sync`.",
+            "One value of `health`, or `all`. Default: every resource whose `health` is not `in_sync`.",
         )
         .gives_page::<wire::ResourceHealth>("A page."),
         read(
@@ -132,6 +141,10 @@ async fn step(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &api.report_scan(&call).await?)
+}
+
+async fn request_scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    api.request_scan(&call).await.map(|()| Reply::empty())
 }
 
 async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -251,11 +264,14 @@ async fn drift(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     if query
         .filter("sync")
-        .is_some_and(|word| word != "all" && SyncState::from_word(word).is_none())
+        .is_some_and(|word| word != "all" && health_states().all(|state| state != word))
     {
         return Err(Error::parameter(
             "query:sync",
-            format!("must be all or one of {}", SyncState::words()),
+            format!(
+                "must be all or one of {}",
+                Vec::from_iter(health_states()).join(", ")
+            ),
         ));
     }
     api.long_read(move |api| {
@@ -271,11 +287,11 @@ async fn drift(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             |spec, health| {
                 if query
                     .filter("provider")
-                    .is_none_or(|name| name == health.provider)
+                    .is_none_or(|name| name == health.base.provider)
                     && query
                         .filter("sync")
-                        .map_or(health.sync != SyncState::InSync, |word| {
-                            word == "all" || word == health.sync.as_str()
+                        .map_or(health.state() != SyncState::InSync.as_str(), |word| {
+                            word == "all" || word == health.state()
                         })
                 {
                     rows.push((sortable(&spec.name), health));

@@ -6,25 +6,33 @@
 use std::sync::Arc;
 
 use crate::Api;
+use crate::control::summary::health_states;
 use crate::problem::Error;
 use punctual_leader::metric::{Figure, Value};
-use punctual_wire::{BrakeState, ControlSummary};
+use punctual_wire::{BrakeState, FullSummary};
 
 /// A count is kept for so many times the time that it took.
 const KEPT: u64 = 20;
 
 /// The latest count, and until when it serves, by the monotonic clock.
-pub(super) type Counted = parking_lot::Mutex<(Arc<ControlSummary>, u64)>;
+pub(super) type Counted = parking_lot::Mutex<(Arc<FullSummary>, u64)>;
 
 punctual_leader::metrics! {
     /// Metrics of manifests, plans and providers.
     ControlMetric {
         Resources: Gauge "resources" Count ["sync"]
-            "Managed resources by their sync state."
+            "Managed resources by their health: a sync state, `failing`, `not_running` or `paused`."
             => "`failed` and `quarantined` wait for a person; `unknown` resolves itself. `punctual drift list` says what to do.";
         DriftAge: Gauge "drift_age_seconds" Seconds []
             "Age of the oldest drift that is not ignored."
             => "Look at it above an hour: `punctual drift fix` or `accept`.";
+        CollectionResources: Gauge "collection_resources" Count ["collection" "sync"]
+            "`punctual_resources` for each collection, for routing alerts to teams.";
+        CollectionDriftAge: Gauge "collection_drift_age_seconds" Seconds ["collection"]
+            "`punctual_drift_age_seconds` for each collection.";
+        Unfinished: Gauge "plans_unfinished" Count ["collection"]
+            "Plans that are partly applied and have made no progress for 10 seconds."
+            => "Finish them with `punctual apply --plan HASH`, or reject them.";
         Backlog: Gauge "steps_due" Count []
             "Operations on resources whose step is due.";
         BacklogAge: Gauge "step_due_age_seconds" Seconds []
@@ -57,9 +65,23 @@ punctual_leader::metrics! {
     }
 }
 
+fn collection_figures(summary: &FullSummary, all: &mut Vec<Figure>) {
+    use ControlMetric as M;
+    for (name, it) in &summary.added.collections {
+        let name = name.as_str();
+        for state in health_states() {
+            let count = it.resources.get(state).copied().unwrap_or_default();
+            all.push(M::CollectionResources.figure(&[name, state], Value::Whole(count)));
+        }
+        all.push(M::CollectionDriftAge.figure(&[name], Value::seconds(it.drift_age_ms)));
+        let unfinished = it.unfinished_plans.len() as u64;
+        all.push(M::Unfinished.figure(&[name], Value::Whole(unfinished)));
+    }
+}
+
 impl Api {
     /// Blocks, as [`Api::control_summary`] does.
-    pub(crate) fn recent_summary(&self) -> Result<Arc<ControlSummary>, Error> {
+    pub(crate) fn recent_summary(&self) -> Result<Arc<FullSummary>, Error> {
         let (mut counted, clock) = (self.metrics.counted.lock(), self.runtime.clock());
         let began = clock.monotonic().0;
         if counted.1 <= began {
@@ -74,7 +96,9 @@ impl Api {
 
     pub(super) fn control_figures(&self, all: &mut Vec<Figure>) -> Result<(), Error> {
         use ControlMetric as M;
-        let (it, now) = (self.recent_summary()?, self.leader.now().shown());
+        let (summary, now) = (self.recent_summary()?, self.leader.now().shown());
+        let it = &summary.base;
+        collection_figures(&summary, all);
         for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
             all.extend(
                 counts

@@ -9,6 +9,10 @@ use punctual_wire as wire;
 
 pub(super) fn merge(schemas: &mut Map<String, Value>) {
     add::<wire::AuditRecord, wire::AuditRecordAdded>(schemas);
+    add::<wire::ControlSummary, wire::ControlSummaryAdded>(schemas);
+    add::<wire::Plan, wire::PlanHealth>(schemas);
+    add::<wire::ProviderJob, wire::ProviderJobAdded>(schemas);
+    add::<wire::ResourceHealth, wire::ResourceHealthAdded>(schemas);
     add::<wire::QueueStats, wire::QueueStatsAdded>(schemas);
 }
 

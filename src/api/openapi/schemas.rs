@@ -24,6 +24,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         "Execution",
         &["payload", "notify", "view", "key_slots", "prefers"],
     ),
+    ("Plan", &["outcome"]),
     (
         "Problem",
         &[

@@ -131,6 +131,7 @@ const MATRIX: &[(&str, &str)] = &[
     ("acceptDrift", "poa!"),
     ("reportStep", "wa"),
     ("reportScan", "wa"),
+    ("requestScan", "wa"),
     ("testPolicy", "a"),
     ("previewRetries", "*"),
     ("previewSchedule", "*"),

@@ -224,7 +224,7 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
             && !route.pattern.starts_with("/v1/sso")
             && route.id != "testPolicy"
             // These need a provider: see `providers`.
-&& !["reportStep", "reportScan", "steerResource", "acceptDrift"].contains(&route.id)
+&& !["reportStep", "reportScan", "requestScan", "steerResource", "acceptDrift"].contains(&route.id)
             && !route.pattern.ends_with(":preview")
     };
     let dry = routes

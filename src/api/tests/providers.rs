@@ -1,7 +1,9 @@
 //! Schedules at providers, with a worker and its jobs in memory: here plans, steps and gates.
 
 mod drift;
+mod health;
 mod moves;
+mod truth;
 
 use std::collections::BTreeMap;
 
@@ -242,6 +244,8 @@ async fn what_a_provider_cannot_do_is_refused_in_the_plan() {
             "run it on this scheduler",
         ),
         ("spec.cron", json!("0 0 L * *"), "five fields"),
+        ("spec.cron", json!("0 0 * * fri-sun"), "write 5-7"),
+        ("spec.cron", json!("@yearly"), "never run it"),
         ("spec.cron", json!("0 0 30 2 *"), "/spec/cron"),
         ("spec.time_zone", json!("Europe/Berlin"), "no time zone"),
         ("spec.sql", Value::Null, "is required"),

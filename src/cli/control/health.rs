@@ -12,8 +12,8 @@ use crate::output::Output;
 use crate::paging::{self, PageArgs};
 use punctual_client::{AuditFilter, Client, DriftFilter};
 use punctual_wire::{
-    AuditRecord, Instant, ResourceAction, ResourceHealth, ResourceOperation, SteerResource,
-    StepStatus, SyncState,
+    AuditRecord, FullHealth, Instant, ResourceAction, ResourceHealth, ResourceOperation,
+    SteerResource, StepStatus, SyncState,
 };
 
 #[derive(Debug, Args)]
@@ -45,12 +45,12 @@ pub(crate) struct Selection {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Drift {
-    /// List the resources that are not in sync.
+    /// List the resources that are not healthy.
     #[command(alias = "ls")]
     List {
         #[command(flatten)]
         selection: Selection,
-        /// Filter by sync state, such as drifted, missing or unknown.
+        /// Filter by state, such as drifted, missing, failing or not_running.
         #[arg(long, value_name = "STATE")]
         sync: Option<String>,
     },
@@ -79,7 +79,7 @@ pub(crate) enum Quarantine {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Health {
-    /// Show whether resources match their manifests.
+    /// Show whether resources match their manifests and run.
     #[command(name = "health")]
     Show {
         /// Resource kind and name, such as Schedule/billing/close-day.
@@ -198,10 +198,11 @@ impl Selection {
         };
         let fetch = |size, cursor: Option<String>| async move {
             client
-                .list_drift(filter, Some(size), cursor.as_deref())
+                .list_drift_extended(filter, Some(size), cursor.as_deref())
                 .await
         };
-        let row = |it: &ResourceHealth| {
+        let row = |full: &FullHealth| {
+            let it = &full.base;
             let open = it
                 .operation
                 .as_ref()
@@ -210,7 +211,7 @@ impl Selection {
                 it.resource.clone(),
                 it.provider.clone(),
                 it.version.to_string(),
-                it.sync.as_str().to_owned(),
+                full.state().to_owned(),
                 age(it.since()),
                 it.action
                     .clone()
@@ -218,7 +219,7 @@ impl Selection {
                     .unwrap_or_default(),
             ]
         };
-        let headings = ["RESOURCE", "PROVIDER", "VERSION", "SYNC", "AGE", "ACTION"];
+        let headings = ["RESOURCE", "PROVIDER", "VERSION", "HEALTH", "AGE", "ACTION"];
         paging::list(&self.page, output, &headings, fetch, row).await?;
         Ok(Code::Ok)
     }
@@ -226,8 +227,8 @@ impl Selection {
 
 impl Which {
     async fn show(&self, client: &Client, output: &Output) -> Result<Code, Failure> {
-        let answer = client.get_resource_health(&self.resource).await?;
-        output.answer(&answer, |it| record(it, output));
+        let answer = client.get_resource_health_extended(&self.resource).await?;
+        output.answer(&answer, |it| record_as(&it.base, it.state(), output));
         Ok(Code::Ok)
     }
 
@@ -288,10 +289,16 @@ fn operation_facts(it: &ResourceOperation) -> [(&'static str, String); 8] {
 }
 
 fn record(it: &ResourceHealth, output: &Output) {
+    record_as(it, it.sync.as_str(), output);
+}
+
+fn record_as(it: &ResourceHealth, state: &str, output: &Output) {
+    let health = Some(state).filter(|state| *state != it.sync.as_str());
     let (by, at) = (&it.updated.by, it.updated.at);
     let mut facts = vec![
         ("resource", it.resource.clone()),
         ("provider", it.provider.clone()),
+        ("health", health.unwrap_or_default().to_owned()),
         ("sync", it.sync.as_str().to_owned()),
         ("action", it.action.clone().unwrap_or_default()),
         ("desired", format!("version {} by {by} at {at}", it.version)),

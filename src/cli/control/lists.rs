@@ -12,7 +12,9 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::paging::{self, PageArgs};
 use punctual_client::{Answer, Client, Error};
-use punctual_wire::{Page, Plan, PolicyVersion, ResourceKind, ResourceSpec, TestPolicy};
+use punctual_wire::{
+    Extended, Page, Plan, PlanHealth, PolicyVersion, ResourceKind, ResourceSpec, TestPolicy,
+};
 
 /// Every item of a list.
 pub(super) async fn all<T>(
@@ -58,15 +60,20 @@ impl Plans {
             Self::List(Listing { collection, page }) => {
                 let fetch = |size, cursor: Option<String>| async move {
                     client
-                        .list_plans(collection.as_deref(), Some(size), cursor.as_deref())
+                        .list_plan_health(collection.as_deref(), Some(size), cursor.as_deref())
                         .await
                 };
-                let row = |plan: &Plan| {
-                    let (at, counts) = (plan.author.at.to_string(), shown::counts(plan));
+                let row = |Extended {
+                               base: plan, added, ..
+                           }: &Extended<Plan, PlanHealth>| {
+                    let (at, mut counts) = (plan.author.at.to_string(), shown::counts(plan));
+                    if (1..plan.change_count).contains(&plan.applied_count) {
+                        counts += &format!(" ({} applied)", plan.applied_count);
+                    }
                     [
                         &plan.plan_id,
                         &plan.collection,
-                        plan.status.as_str(),
+                        shown::state(plan, added),
                         &plan.author.by,
                         &at,
                         &counts,
@@ -84,14 +91,22 @@ impl Plans {
                 .await?;
             }
             Self::Get { plan, format } => {
-                let plan = client.get_plan(plan).await?.value;
+                let Extended {
+                    base: plan,
+                    added: health,
+                    ..
+                } = client.get_plan_health(plan).await?.value;
                 let changes = all(async |size, cursor| {
                     client
                         .list_plan_changes(&plan.plan_hash, size, cursor)
                         .await
                 })
                 .await?;
-                shown::print(&Plan { changes, ..plan }, *format, output);
+                let context = shown::Context {
+                    health,
+                    ..shown::Context::default()
+                };
+                shown::print_with(&Plan { changes, ..plan }, &context, *format, output);
             }
         }
         Ok(Code::Ok)

@@ -5,6 +5,7 @@
 //! 1. Nothing is decided here: the server computes the plan from the manifests as they were read.
 //! 2. For [`VERBS`] the exit codes 2 to 5 say what became of a plan, so every other failure is 1.
 
+mod attention;
 mod export;
 mod files;
 mod health;
@@ -25,11 +26,11 @@ use files::Manifests;
 use punctual_client::{Client, Error};
 use punctual_wire::{CreatePlan, CreateRollback, Plan, PlanDecision, PlanStatus, Span};
 use shown::Form;
-use waiting::Wait;
+use waiting::{Scope, Wait};
 
 /// Commands with the exit codes of [`CODES`].
 pub(super) const VERBS: [&str; 6] = ["plan", "diff", "apply", "adopt", "rollback", "move"];
-const CODES: &str = "Exit codes: 0 no changes, or applied; 1 failed; 2 changes; 3 needs approval; 4 denied; 5 stale.";
+const CODES: &str = "Exit codes: 0 no changes, or applied; 1 failed; 2 changes, or unhealthy resources; 3 needs approval; 4 denied; 5 stale.";
 const CHANGES: Code = Code::Usage;
 const NEEDS_APPROVAL: Code = Code::NotFound;
 const DENIED: Code = Code::Conflict;
@@ -46,7 +47,7 @@ pub(super) enum Verb {
         #[arg(long, conflicts_with = "dir")]
         schema: bool,
     },
-    /// Show what applying manifests would change.
+    /// Show what applying manifests would change, and which resources are not healthy.
     #[command(after_help = CODES)]
     Diff(Planning),
     /// Save the changes in manifests as a plan for approval.
@@ -177,7 +178,7 @@ impl Rollback {
         };
         let plan = client.create_rollback(&body, self.dry_run).await?.value;
         if self.dry_run {
-            return Ok(told(&plan, Form::Text, output));
+            return Ok(previewed(&plan, output));
         }
         let plan = applied(plan, client).await?;
         self.wait.told(&plan, Form::Text, client, output).await
@@ -190,7 +191,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::Validate { dir, .. } => return files::validate(dir.as_deref(), output),
         Verb::Diff(planning) | Verb::Plan(planning) => {
             let plan = planning.plan(client, is_diff, output).await?;
-            return Ok(told(&plan, planning.format, output));
+            return attention::report_plan(&plan, is_diff, planning.format, client, output).await;
         }
         Verb::Apply {
             planning,
@@ -284,7 +285,8 @@ impl Planning {
                 carry_out(hash, client).await?
             }
         };
-        wait.told(&plan, self.format, client, output).await
+        wait.report(&plan, (self.format, Scope::Collection), client, output)
+            .await
     }
 }
 
@@ -314,8 +316,17 @@ async fn applied(plan: Plan, client: &Client) -> Result<Plan, Error> {
     }
 }
 
-fn told(plan: &Plan, form: Form, output: &Output) -> Code {
-    shown::print(plan, form, output);
+/// Prints the plan of a dry run.
+fn previewed(plan: &Plan, output: &Output) -> Code {
+    let context = shown::Context {
+        is_preview: true,
+        ..shown::Context::default()
+    };
+    shown::print_with(plan, &context, Form::Text, output);
+    exit_code(plan)
+}
+
+fn exit_code(plan: &Plan) -> Code {
     match plan.status {
         PlanStatus::Empty | PlanStatus::Succeeded => Code::Ok,
         PlanStatus::Approved | PlanStatus::Applying | PlanStatus::AwaitingWindow => CHANGES,

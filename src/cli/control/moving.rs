@@ -13,7 +13,7 @@ use super::export::yaml;
 use super::files::Manifests;
 use super::shown::Form;
 use super::waiting::Wait;
-use super::{applied, providers, told};
+use super::{applied, previewed, providers};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
@@ -218,7 +218,7 @@ impl Move {
             output.note(&format!("rewrote {file}; commit it"));
         }
         if self.dry_run || self.edit_only {
-            return Ok(told(&plan, Form::Text, output));
+            return Ok(previewed(&plan, output));
         }
         self.wait
             .told(&applied(plan, client).await?, Form::Text, client, output)

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
+use super::files::checker;
 use super::lists::all;
 use crate::args::{PauseArgs, ResumeArgs};
 use crate::exit::Code;
@@ -89,7 +90,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
     let it = named(client, name).await?;
     match &it.scan_error {
         Some(why) => failed(&format!(
-            "{why}; check its settings in the configuration of `punctual provider run`"
+            "{why}; see `punctual drift list`, and check the provider's settings for `punctual provider run`"
         )),
         None if it.watermark < scan.created_at => failed(
             "no worker reported in time; start `punctual provider run` with this provider in its configuration",
@@ -151,16 +152,19 @@ pub(super) async fn unmanaged(
     client: &Client,
     output: &Output,
 ) -> Result<Vec<Manifest>, Failure> {
-    let mut manifests = Vec::new();
+    let ((checker, _), mut manifests) = (checker()?, Vec::new());
     for provider in providers.iter().collect::<BTreeSet<_>>() {
-        scanned(client, provider).await?;
+        let kind = scanned(client, provider).await?.kind;
         for job in
             all(async |size, cursor| client.list_unmanaged_jobs(provider, size, cursor).await)
                 .await?
         {
             // Adopting it would start what does not run today.
             let twin = (job.duplicate == Some(true)).then_some("another job has the same name");
-            if let Some(why) = job.problem.as_deref().or(twin) {
+            // A plan would reject its manifest, and the whole directory with it.
+            let invalid = checker.job_at(kind, &job).err();
+            let invalid = invalid.filter(|_| !job.spec.is_null()).map(|it| it.detail);
+            if let Some(why) = job.problem.as_deref().or(twin).or(invalid.as_deref()) {
                 output.note(&format!("{provider}: {} was skipped: {why}", job.name));
                 continue;
             }

@@ -3,7 +3,9 @@
 use clap::ValueEnum;
 
 use crate::output::Output;
-use punctual_wire::{ChangeAction, Plan, PlanChange, PlanField, PlanStatus, PolicyFinding};
+use punctual_wire::{
+    ChangeAction, Extended, Plan, PlanChange, PlanField, PlanHealth, PlanStatus, PolicyFinding,
+};
 
 /// Comments on pull requests end at 65,536 characters.
 const MARKDOWN_BYTES: usize = 59_000;
@@ -18,14 +20,49 @@ pub(crate) enum Form {
     Md,
 }
 
+/// What is printed together with a plan.
+#[derive(Default)]
+pub(super) struct Context {
+    /// The plan was not saved, so it has no hash to approve or apply.
+    pub(super) is_preview: bool,
+    pub(super) health: PlanHealth,
+    /// Lines about resources that need attention.
+    pub(super) warnings: Vec<String>,
+}
+
 pub(super) fn status(plan: &Plan) -> String {
     format!("{}: {}", plan.status.as_str(), plan.detail)
 }
 
+/// The plan's status. An applied plan whose resources are not all healthy has not `succeeded`.
+pub(super) fn state<'a>(plan: &Plan, health: &'a PlanHealth) -> &'a str {
+    let outcome = health.outcome.as_deref().filter(|it| *it != "healthy");
+    outcome.unwrap_or(plan.status.as_str())
+}
+
+fn verdict(plan: &Plan, context: &Context) -> String {
+    match plan.status {
+        PlanStatus::Approved if context.is_preview && plan.approvals.is_empty() => {
+            "preview: nothing was saved; applying these changes needs no approval".to_owned()
+        }
+        _ => format!("{}: {}", state(plan, &context.health), plan.detail),
+    }
+}
+
+/// Whether the change puts back a job that its provider does not have.
+fn is_missing(change: &PlanChange) -> bool {
+    change.action == ChangeAction::Update && change.fields.iter().any(|it| it.path == "exists")
+}
+
 pub(super) fn counts(plan: &Plan) -> String {
-    let counts = plan
-        .counts
-        .iter()
+    let missing = plan.changes.iter().filter(|it| is_missing(it)).count();
+    let counts = plan.counts.iter().map(|(action, count)| {
+        let others = if action == "update" { missing } else { 0 };
+        (action.as_str(), (*count as usize).saturating_sub(others))
+    });
+    let counts = counts
+        .chain([("recreate", missing)])
+        .filter(|(_, count)| *count > 0)
         .map(|(action, count)| format!("{count} to {action}"));
     counts.collect::<Vec<_>>().join(", ")
 }
@@ -60,20 +97,24 @@ fn change(plan: &Plan, change: &PlanChange) -> Vec<String> {
             )];
         }
         ChangeAction::Create | ChangeAction::Restore => format!("+ {name} ({action})"),
+        ChangeAction::Update if is_missing(change) => {
+            format!("+ {name} (recreate: the job is missing at its provider)")
+        }
         ChangeAction::Update if change.fields.iter().any(|field| field.path == "provider") => {
             format!("~ {name} (move)")
         }
         ChangeAction::Adopt | ChangeAction::Update => format!("~ {name} ({action})"),
     };
-    let is_new = change.action == ChangeAction::Create;
-    let fields = change.fields.iter().map(|one| field(one, is_new));
+    let is_new = change.action == ChangeAction::Create || is_missing(change);
+    let fields = change.fields.iter().filter(|one| one.path != "exists");
+    let fields = fields.map(|one| field(one, is_new));
     [head].into_iter().chain(fields).collect()
 }
 
 pub(super) fn field(field: &PlanField, is_new: bool) -> String {
     let [before, after] = [&field.before, &field.after].map(|value| {
         if value.is_null() {
-            "(default)"
+            "(not set)"
         } else {
             value.text()
         }
@@ -128,17 +169,16 @@ fn more(plan: &Plan) -> String {
 }
 
 /// What people wrote stands inside one code block and never begins a line, so it cannot end the block or pose as a summary.
-fn markdown(plan: &Plan) -> Vec<String> {
-    let mut lines = vec![
-        format!("### {}", summary(plan)),
-        String::new(),
-        format!("Plan `{}`", plan.plan_hash),
-        String::new(),
-        "```diff".to_owned(),
-    ];
+fn markdown(plan: &Plan, context: &Context) -> Vec<String> {
+    let mut lines = vec![format!("### {}", summary(plan)), String::new()];
+    if !context.is_preview {
+        lines.extend([format!("Plan `{}`", plan.plan_hash), String::new()]);
+    }
+    lines.push("```diff".to_owned());
     let (mut bytes, mut is_cut) = (0, plan.changes.len() < plan.change_count as usize);
-    for line in [format!("# {}", status(plan))]
+    for line in [format!("# {}", verdict(plan, context))]
         .into_iter()
+        .chain(context.warnings.clone())
         .chain(remarks(plan))
         .chain(changes(plan))
     {
@@ -163,23 +203,41 @@ fn markdown(plan: &Plan) -> Vec<String> {
     lines
 }
 
-pub(super) fn print(plan: &Plan, form: Form, output: &Output) {
+/// The first part of the text form, which does not depend on what providers make of the plan.
+pub(super) fn print_changes(plan: &Plan, is_preview: bool, output: &Output) {
+    let more = (1..plan.change_count as usize)
+        .contains(&plan.changes.len())
+        .then(|| more(plan));
+    changes(plan)
+        .chain(more)
+        .chain(remarks(plan))
+        .for_each(|line| output.line(&line));
+    output.line(&summary(plan));
+    if plan.status != PlanStatus::Empty && !is_preview {
+        output.line(&format!("plan {}", plan.plan_hash));
+    }
+}
+
+/// The rest of the text form.
+pub(super) fn print_result(plan: &Plan, context: &Context, output: &Output) {
+    context.warnings.iter().for_each(|line| output.line(line));
+    if plan.status != PlanStatus::Empty {
+        output.line(&verdict(plan, context));
+    }
+}
+
+pub(super) fn print_with(plan: &Plan, context: &Context, form: Form, output: &Output) {
     match form {
-        _ if output.is_json() => output.json(plan),
-        Form::Md => markdown(plan).iter().for_each(|line| output.line(line)),
+        _ if output.is_json() => {
+            output.json(&Extended::new(plan, &context.health));
+            context.warnings.iter().for_each(|line| output.note(line));
+        }
+        Form::Md => markdown(plan, context)
+            .iter()
+            .for_each(|line| output.line(line)),
         Form::Text => {
-            let more = (1..plan.change_count as usize)
-                .contains(&plan.changes.len())
-                .then(|| more(plan));
-            changes(plan)
-                .chain(more)
-                .chain(remarks(plan))
-                .for_each(|line| output.line(&line));
-            output.line(&summary(plan));
-            if plan.status != PlanStatus::Empty {
-                output.line(&format!("plan {}", plan.plan_hash));
-                output.line(&status(plan));
-            }
+            print_changes(plan, context.is_preview, output);
+            print_result(plan, context, output);
         }
     }
 }

@@ -7,15 +7,18 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::Instant;
 
+use super::attention::{Attention, providers_in_use};
 use super::lists::all;
-use super::shown::Form;
-use super::{CHANGES, told};
+use super::shown::{self, Context, Form};
+use super::{CHANGES, exit_code};
 use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::progress::{PATIENCE, Progress, STEP};
 use punctual_client::{Client, DriftFilter, Error};
-use punctual_wire::{Plan, PlanStatus, ResourceHealth, Span, StepKind, StepPurpose, StepStatus};
+use punctual_wire::{
+    Plan, PlanStatus, ResourceHealth, Severity, Span, StepKind, StepPurpose, StepStatus,
+};
 
 /// Resources that are named at the end.
 const SHOWN: usize = 20;
@@ -30,6 +33,15 @@ pub(crate) struct Wait {
         env = "PUNCTUAL_APPLY_WAIT"
     )]
     wait: Span,
+}
+
+/// Which resources decide the exit code.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Only those that the plan changes.
+    Plan,
+    /// All of its collection: the command promises that they match their manifests.
+    Collection,
 }
 
 /// How far an operation is, the worst first.
@@ -98,9 +110,65 @@ impl Wait {
         client: &Client,
         output: &Output,
     ) -> Result<Code, Failure> {
-        let (code, wait) = (told(plan, form, output), self.wait.0.to_duration());
-        if code != Code::Ok
-            || wait.is_zero()
+        self.report(plan, (form, Scope::Plan), client, output).await
+    }
+
+    /// As [`Wait::told`]. The status is printed last, once it is known what the providers have done.
+    pub(super) async fn report(
+        &self,
+        plan: &Plan,
+        (form, scope): (Form, Scope),
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let is_text = matches!(form, Form::Text) && !output.is_json();
+        if is_text {
+            shown::print_changes(plan, false, output);
+        }
+        let (mut plan, mut context) = (plan.clone(), Context::default());
+        let code = self
+            .conclude(&mut plan, &mut context, scope, client, output)
+            .await;
+        match is_text {
+            true => shown::print_result(&plan, &context, output),
+            false => shown::print_with(&plan, &context, form, output),
+        }
+        code
+    }
+
+    /// Waits for the providers, and updates what is printed.
+    async fn conclude(
+        &self,
+        plan: &mut Plan,
+        context: &mut Context,
+        scope: Scope,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        context.warnings = providers_in_use(plan, client).await?;
+        let mut code = exit_code(plan);
+        if code != Code::Ok {
+            return Ok(code);
+        }
+        code = self.follow(plan, client, output).await?;
+        if plan.status == PlanStatus::Succeeded {
+            let now = client.get_plan_health(&plan.plan_hash).await?.value;
+            (plan.detail, context.health) = (now.base.detail, now.added);
+        }
+        if scope == Scope::Collection {
+            let attention = Attention::of(&plan.collection, client).await?;
+            context.warnings.extend(attention.lines(&plan.collection));
+            // Failed runs are only reported: no apply can fix them, and they must not block the change that does.
+            if attention.worst() == Severity::OutOfSync {
+                code = Code::Failed;
+            }
+        }
+        Ok(code)
+    }
+
+    async fn follow(&self, plan: &Plan, client: &Client, output: &Output) -> Result<Code, Failure> {
+        let (code, wait) = (Code::Ok, self.wait.0.to_duration());
+        if wait.is_zero()
             || client
                 .list_providers(Some(1), None)
                 .await?

@@ -3,7 +3,8 @@
 use askama::Template;
 use punctual_api::reply::Reply;
 use punctual_wire::{
-    AuditRecord, ControlSummary, DriftKind, Page, ResourceHealth, StepStatus, SyncState,
+    AuditRecord, ControlSummary, DriftKind, FullHealth, Page, ResourceHealth, StepStatus,
+    SyncState, health_state,
 };
 
 use super::{List, drawn, list};
@@ -12,17 +13,20 @@ use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
 /// The worst first.
-const ORDER: [SyncState; SyncState::ALL.len()] = [
-    SyncState::Quarantined,
-    SyncState::Unknown,
-    SyncState::Failed,
-    SyncState::Missing,
-    SyncState::Duplicate,
-    SyncState::Drifted,
-    SyncState::Stale,
-    SyncState::Pending,
-    SyncState::Deleting,
-    SyncState::InSync,
+const ORDER: [&str; SyncState::ALL.len() + health_state::ALL.len()] = [
+    SyncState::Quarantined.as_str(),
+    SyncState::Unknown.as_str(),
+    SyncState::Failed.as_str(),
+    SyncState::Missing.as_str(),
+    health_state::NOT_RUNNING,
+    health_state::FAILING,
+    SyncState::Duplicate.as_str(),
+    SyncState::Drifted.as_str(),
+    SyncState::Stale.as_str(),
+    SyncState::Pending.as_str(),
+    SyncState::Deleting.as_str(),
+    health_state::PAUSED,
+    SyncState::InSync.as_str(),
 ];
 /// Rows of the first page; the count of each state leads to all of its own.
 const WORST: usize = 50;
@@ -33,22 +37,17 @@ struct All<'a> {
     f: &'a Frame,
     summary: &'a ControlSummary,
     counts: Vec<(&'static str, u64)>,
-    list: List<ResourceHealth>,
+    list: List<FullHealth>,
 }
 
 pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
     let summary: &ControlSummary = &visitor.get("/v1/drift:summary", &[]).await?;
-    let count = |state: &SyncState| {
-        Some((
-            state.as_str(),
-            *summary
-                .resources
-                .get(state.as_str())
-                .filter(|count| **count > 0)?,
-        ))
+    let count = |state: &'static str| {
+        let count = summary.resources.get(state).filter(|count| **count > 0)?;
+        Some((state, *count))
     };
-    let counts: Vec<_> = ORDER.iter().filter_map(count).collect();
-    let mut rows: List<ResourceHealth> = list(
+    let counts: Vec<_> = ORDER.into_iter().filter_map(count).collect();
+    let mut rows: List<FullHealth> = list(
         visitor,
         "/v1/drift",
         &["sync", "provider", "collection"],
@@ -61,7 +60,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
         for (state, _) in &counts {
             if rows.items.len() < WORST && *state != SyncState::InSync.as_str() {
                 rows.items.extend(
-                    list::<ResourceHealth>(visitor, "/v1/drift", &[], &[("sync", state)])
+                    list::<FullHealth>(visitor, "/v1/drift", &[], &[("sync", state)])
                         .await?
                         .items,
                 );
@@ -70,7 +69,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
         rows.items.truncate(WORST);
     }
     rows.items
-        .sort_by_key(|row| ORDER.iter().position(|state| *state == row.sync));
+        .sort_by_key(|row| ORDER.iter().position(|state| *state == row.state()));
     drawn(&All {
         f: &Frame::new(visitor, "Drift", "Drift").await,
         summary,
@@ -84,6 +83,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
 struct One<'a> {
     f: &'a Frame,
     it: &'a ResourceHealth,
+    state: &'a str,
     evidence: Vec<AuditRecord>,
     actions: Vec<Button>,
 }
@@ -137,9 +137,10 @@ fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
 }
 
 pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
-    let it: &ResourceHealth = &visitor
+    let health: &FullHealth = &visitor
         .get(&format!("/v1/resources/{}/health", encoded(name)), &[])
         .await?;
+    let it = &health.base;
     let evidence: Option<Page<AuditRecord>> = visitor
         .try_get("/v1/audit", &[("id", name), ("page_size", "20")])
         .await;
@@ -147,6 +148,7 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
         f: &Frame::new(visitor, "Drift", name).await.every(5),
         evidence: evidence.map(|page| page.items).unwrap_or_default(),
         actions: actions(visitor, it),
+        state: health.state(),
         it,
     })
 }

@@ -2,18 +2,24 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{Plan, PlanChange, PlanDecision, PlanStatus};
+use punctual_wire::{Extended, Plan, PlanChange, PlanDecision, PlanHealth, PlanStatus};
 
 use super::{List, drawn, list};
 use crate::frame::{Button, Frame};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 
+/// The plan's status. An applied plan whose resources are not all healthy has not `succeeded`.
+fn state(plan: &Extended<Plan, PlanHealth>) -> &str {
+    let outcome = plan.added.outcome.as_deref().filter(|it| *it != "healthy");
+    outcome.unwrap_or(plan.base.status.as_str())
+}
+
 #[derive(Template)]
 #[template(path = "plans.html")]
 struct All<'a> {
     f: &'a Frame,
-    list: List<Plan>,
+    list: List<Extended<Plan, PlanHealth>>,
 }
 
 pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
@@ -28,6 +34,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Reply, Refused> {
 struct One<'a> {
     f: &'a Frame,
     it: &'a Plan,
+    state: &'a str,
     list: List<PlanChange>,
     actions: Vec<Button>,
     /// Somebody else has to approve it.
@@ -54,7 +61,8 @@ async fn author_may_approve(visitor: &Visitor, it: &Plan) -> bool {
 
 pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused> {
     let path = format!("/v1/plans/{}", encoded(name));
-    let it: &Plan = &visitor.get(&path, &[]).await?;
+    let plan: &Extended<Plan, PlanHealth> = &visitor.get(&path, &[]).await?;
+    let it = &plan.base;
     // Its buttons depend on who looks, and refreshes are shared.
     let f = &Frame::new(visitor, "Plans", format!("Plan {}", it.plan_id))
         .await
@@ -79,6 +87,7 @@ pub(super) async fn one(visitor: &Visitor, name: &str) -> Result<Reply, Refused>
             .collect(),
         f,
         it,
+        state: state(plan),
         is_own,
     })
 }

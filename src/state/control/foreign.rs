@@ -110,6 +110,15 @@ pub(super) fn dispatch(
     if recall(context, row)? && row.may_have_applied.is_some() {
         return Ok(());
     }
+    // Scans stop vouching for a job while it waits to be read, so keep what the last one vouched for.
+    if observes
+        && row.execution.is_none()
+        && context.state.cluster.level() >= 3
+        && let Some((provider, _)) = row.site.address()
+        && let Some(provider) = Registry(&context.txn).provider(provider)?
+    {
+        row.checkpoint.updated_at = row.checkpoint.updated_at.max(provider.watermark);
+    }
     row.execution = None;
     let is_wanted = observes || (row.step().is_some() && row.quarantine.is_none());
     let Some((provider, name)) = row.watched().filter(|_| is_wanted) else {

@@ -66,6 +66,11 @@ pub fn difference(
     after: Option<&DesiredState>,
 ) -> Vec<(String, Value, Value)> {
     let mut found = Vec::new();
+    // A job that its provider does not have is planned from an empty definition.
+    let is_absent = |state: &DesiredState| state.foreign.is_some() && state.spec == "{}";
+    if before.is_some_and(is_absent) && after.is_some_and(|state| !is_absent(state)) {
+        found.push(("exists".to_owned(), false.into(), true.into()));
+    }
     let [before, after] = [before, after].map(|state| state.map(of).unwrap_or_default());
     compare("", &before, &after, &mut found);
     found

@@ -17,12 +17,12 @@ impl Site {
         answer
     }
 
-    async fn scan(&mut self) -> Value {
+    pub(super) async fn scan(&mut self) -> Value {
         self.scan_as(json!({"jobs": Vec::from_iter(self.jobs.values())}))
             .await
     }
 
-    async fn meddle(&mut self, field: &str, value: Value) {
+    pub(super) async fn meddle(&mut self, field: &str, value: Value) {
         let job = self.jobs.remove("a").filter(|_| !field.is_empty());
         self.jobs
             .extend(job.map(|job| ("a".to_owned(), with(job, field, value))));
@@ -121,29 +121,30 @@ async fn a_fight_ends_in_quarantine_and_the_other_side_can_be_accepted() {
 }
 
 #[tokio::test]
-async fn a_partial_scan_makes_stale_and_never_missing() {
+async fn a_partial_scan_makes_the_provider_stale_and_no_job_missing() {
     let mut site = Site::with(json!(["a", "b", "c", "d", "e"].map(|name| job(name, "x")))).await;
     site.work(0).await;
-    let all = std::mem::take(&mut site.jobs);
-    for body in [
-        json!({"error": "page 2"}),
-        json!({"jobs": []}),
-        json!({"jobs": [all["d"], all["e"]]}),
+    let all = site.jobs.clone();
+    for (body, suspects) in [
+        (json!({"error": "page 2"}), 0),
+        (json!({"jobs": []}), 5),
+        (json!({"jobs": [all["d"], all["e"]]}), 3),
     ] {
         assert_eq!(
             site.scan_as(body).await,
-            json!({"complete": false, "suspects": 0})
+            json!({"complete": false, "suspects": suspects})
         );
         assert_eq!(
             site.admin.get("/v1/providers").await["items"][0]["stale"],
             true
         );
+        assert_eq!(site.admin.get("/v1/drift").await["items"], json!([]));
     }
+    site.wait(200);
     assert_eq!(
         site.admin.get("/v1/drift:summary").await["resources"]["stale"],
         5
     );
-    site.jobs = all.clone();
     assert_eq!(
         site.scan_as(json!({"jobs": [all["c"], all["d"], all["e"]]}))
             .await["suspects"],

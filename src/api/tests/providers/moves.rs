@@ -40,6 +40,7 @@ impl Running {
         let (minute, node) = (self.minute() + 1, &self.site.admin.0);
         node.wait(Timestamp::from_millis(minute * 60_000 + 10_000).since(node.api.leader.now()));
         node.settled().await;
+        self.site.run_native("complete").await;
         self.ran.extend(
             self.site
                 .jobs

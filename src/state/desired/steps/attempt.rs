@@ -110,6 +110,9 @@ impl Machine<'_> {
             return self.native(attempt, step);
         }
         if self.is_reached(step, job, arrived.as_ref()) {
+            if let Some(next) = self.prolong_soak(attempt, step) {
+                return next;
+            }
             return self.reach(attempt, step, arrived.as_ref());
         }
         if self.row.operation.wants_undo {
@@ -389,6 +392,17 @@ impl Machine<'_> {
             self.compare(job);
         }
         Next::Done
+    }
+
+    /// A new job whose runs fail undoes its move, and one that has yet to succeed extends the soak.
+    fn prolong_soak(&mut self, attempt: &Attempt<'_>, step: StepKind) -> Option<Next> {
+        let job = attempt.seen.job.as_ref().filter(|_| step == Soak)?;
+        if let Some(problem) = job.run_problem.as_ref().filter(|it| it.has_failed) {
+            self.row.checkpoint.last_error.clone_from(&problem.error);
+            return Some(self.fail("a run of the new job failed"));
+        }
+        let wait = attempt.aid.wait;
+        (wait > Millis::ZERO).then(|| self.block(BlockedBy::DueTime, Some(wait)))
     }
 
     /// The worker has observed the other side of the move.

@@ -1,0 +1,133 @@
+//! What the command line says about jobs that are missing, failed, quarantined or failing, at real providers.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use serde_json::{Value, json};
+
+use super::crontab::config;
+use super::postgres::Postgres;
+use super::rig::{Rig, job, provider, until, with};
+
+const YEARLY: &str = "0 0 1 1 *";
+
+/// Runs a command, checks its exit code, and returns what it printed.
+fn run(rig: &Rig, words: &str, code: i32) -> String {
+    let ended = rig.punctual(&format!("--timeout 60s {words}")).output();
+    let ended = ended.unwrap();
+    let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+    assert_eq!(ended.status.code(), Some(code), "{words}\n{said}");
+    said
+}
+
+fn says(rig: &Rig, words: &str, code: i32, text: &str) {
+    let said = run(rig, words, code);
+    assert!(said.contains(text), "{words}: no {text:?} in\n{said}");
+}
+
+fn write(rig: &Rig, manifests: &[Value]) {
+    fs::write(
+        rig.cluster.dir().join("jobs.json"),
+        json!(manifests).to_string(),
+    )
+    .unwrap();
+}
+
+fn line(name: &str, user: &str) -> Value {
+    let command = format!("echo {name}");
+    job(
+        "host",
+        name,
+        json!({"cron": YEARLY, "user": user, "command": command}),
+    )
+}
+
+/// Periodic scans are an hour apart, so only file events can find the changes.
+#[tokio::test(flavor = "multi_thread")]
+async fn diff_and_apply_report_what_is_wrong_at_a_crontab_provider() {
+    const DIFF: &str = "diff jobs.json -c c";
+    const APPLY: &str = "apply jobs.json -c c";
+    let home = tempfile::tempdir().unwrap();
+    let files = home.path();
+    let config = config(files) + "flavour = 'debian'\n";
+    let rig = Rig::start(&config, &[provider("host", "crontab", Value::Null)]).await;
+    let guarded = with(line("guarded", "root"), json!({"drift": "quarantine"}));
+    write(
+        &rig,
+        &[
+            line("a", "root"),
+            guarded.clone(),
+            line("bad", "no-such-user"),
+        ],
+    );
+    let preview = run(&rig, DIFF, 2);
+    assert!(
+        !preview.contains("approved") && !preview.contains("\nplan "),
+        "{preview}"
+    );
+    says(&rig, APPLY, 1, "partial: the changes are saved, but 1 of 3");
+    says(&rig, "plans list", 0, "partial");
+    says(&rig, DIFF, 2, "! Schedule/default/bad is failed");
+    write(&rig, &[line("a", "root"), guarded, line("bad", "root")]);
+    says(&rig, APPLY, 0, "succeeded: all changes are applied");
+
+    fs::remove_file(files.join("a")).unwrap();
+    rig.shows("a", "/health", "missing").await;
+    says(&rig, DIFF, 2, "+ Schedule/default/a (recreate");
+    run(&rig, APPLY, 0);
+    assert!(files.join("a").exists());
+
+    let edited = fs::read_to_string(files.join("guarded")).unwrap();
+    let edited = edited.replace("echo guarded", "echo hotfix");
+    fs::write(files.join("guarded"), &edited).unwrap();
+    rig.shows("guarded", "/health", "quarantined").await;
+    for (words, code) in [(DIFF, 2), (APPLY, 1)] {
+        says(
+            &rig,
+            words,
+            code,
+            "! Schedule/default/guarded is quarantined",
+        );
+    }
+    assert_eq!(fs::read_to_string(files.join("guarded")).unwrap(), edited);
+    says(
+        &rig,
+        &format!("{DIFF} --prune"),
+        2,
+        "Provider/host still has schedules",
+    );
+
+    let old = files.join("old");
+    fs::write(&old, "@reboot root start\n@daily root clean\n").unwrap();
+    fs::set_permissions(&old, fs::Permissions::from_mode(0o644)).unwrap();
+    says(&rig, "export found --provider host", 0, "was skipped");
+    says(&rig, "diff found -c found --adopt", 2, "1 to adopt");
+}
+
+/// The runs are written into pg_cron's history, so that the test does not wait for real minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_run_in_pg_cron_makes_its_job_unhealthy_until_one_succeeds() {
+    let Some(postgres) = Postgres::start().await else {
+        return;
+    };
+    let manifest = provider("pg", "pg_cron", json!({"scan_every": "2s"}));
+    let rig = Rig::start(&postgres.config(""), &[manifest]).await;
+    let level = async || rig.get("/v1/cluster").await["feature_level"].as_u64() >= Some(3);
+    until("the feature level of run history", true, level).await;
+    write(
+        &rig,
+        &[job("pg", "a", json!({"cron": YEARLY, "sql": "select 1/0"}))],
+    );
+    run(&rig, "apply jobs.json -c c", 0);
+    let record = |status: &str| {
+        postgres.sql(&format!(
+            "insert into cron.job_run_details (jobid, username, status, return_message, start_time, end_time)
+             select jobid, username, '{status}', 'division by zero', now(), now() from cron.job"
+        ))
+    };
+    record("failed");
+    rig.shows("a", "/health", "failing").await;
+    says(&rig, "drift list", 0, "division by zero");
+    record("succeeded");
+    rig.shows("a", "/health", "in_sync").await;
+}
