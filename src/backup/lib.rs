@@ -20,6 +20,7 @@
 mod check;
 mod incoming;
 mod restore;
+mod scheduled;
 mod shelf;
 #[cfg(test)]
 mod tests;
@@ -27,4 +28,5 @@ mod tests;
 pub use check::{check, manifest};
 pub use incoming::Incoming;
 pub use restore::{RestoreError, Restored, restore};
+pub use scheduled::on_schedule;
 pub use shelf::{Found, list};

@@ -43,3 +43,40 @@ pub fn list(shelf: &Path) -> Result<Vec<Found>, Fault> {
     found.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(found)
 }
+
+/// Deletes one backup. It is renamed first, so that a crash cannot leave a partial backup under a good name.
+pub(super) fn remove(backup: &Path) -> Result<(), Fault> {
+    let name = backup.file_name().unwrap_or_default().to_string_lossy();
+    let doomed = backup.with_file_name(format!("{UNFINISHED}{name}"));
+    let removed = fs::rename(backup, &doomed).and_then(|()| fs::remove_dir_all(&doomed));
+    removed.map_err(|e| Fault::storage(format!("delete {}", backup.display()), e))
+}
+
+/// Keeps the `keep` newest backups of the cluster that `newest` came from, and deletes its others. Also deletes unfinished
+/// backups that nothing has written to for two days.
+pub(super) fn prune(shelf: &Path, newest: &Manifest, keep: u32) -> Result<(), Fault> {
+    let mut own = Vec::new();
+    for Found { path, manifest } in list(shelf)? {
+        match manifest {
+            Ok(it) if (&it.cluster, it.cluster_id) == (&newest.cluster, newest.cluster_id) => {
+                own.push((it.index, it.taken_at, path));
+            }
+            Err(_) if is_abandoned(&path) => remove(&path)?,
+            _ => {}
+        }
+    }
+    own.sort();
+    let mut old = own
+        .iter()
+        .rev()
+        .skip(punctual_base::width::to_usize(keep.into()));
+    old.try_for_each(|(.., path)| remove(path))
+}
+
+fn is_abandoned(path: &Path) -> bool {
+    const AGE: std::time::Duration = std::time::Duration::from_secs(2 * 86_400);
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let changed_at = fs::metadata(path).and_then(|it| it.modified());
+    name.starts_with(UNFINISHED)
+        && changed_at.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > AGE))
+}

@@ -1,7 +1,7 @@
 //! `punctual config …`: what a node would go by, without starting one.
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::exit::Code;
 use super::failure::Failure;
@@ -47,10 +47,7 @@ pub(super) fn run(verb: &Verb, output: &Output) -> Result<Code, Failure> {
                 return Ok(Code::Ok);
             }
             let settings = loaded.settings().into_iter().map(|setting| {
-                let value = setting.value.as_deref();
-                let value = value.and_then(|text| serde_json::from_str(text).ok());
-                let value: Value = value.unwrap_or_default();
-                json!({"key": setting.key, "value": value, "source": setting.source})
+                json!({"key": setting.key, "value": setting.json(), "source": setting.source})
             });
             let peers = loaded.config.peers.iter().map(
                 |peer| json!({"id": peer.id, "peer_addr": peer.peer_addr, "api_url": peer.api_url}),

@@ -157,7 +157,8 @@ pub(super) fn run(args: &Serve, output: &Output) -> Result<Code, Failure> {
         tell.note("this is the cluster's first admin token. It is shown only once; save it and set it as PUNCTUAL_TOKEN:");
         tell.line(token);
     };
-    node::run(config, Box::new(tell)).map_err(|e| Failure::other(e.to_string()))?;
+    node::run(config, Box::new(tell), punctual_backup::on_schedule)
+        .map_err(|e| Failure::other(e.to_string()))?;
     Ok(Code::Ok)
 }
 

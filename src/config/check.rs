@@ -30,6 +30,8 @@ impl ServeConfig {
         self.check_peers(&mut found);
         self.check_raft(&mut found);
         self.check_log(&mut found);
+        self.check_oidc(&mut found);
+        self.backup.check(&mut found);
         found
     }
 
@@ -200,6 +202,15 @@ impl ServeConfig {
                 "raft.heartbeat",
                 "must be below half of raft.election_min, else one lost packet ends a leader",
             ));
+        }
+    }
+
+    fn check_oidc(&self, found: &mut Vec<Problem>) {
+        let wrong = self.oidc.check().into_iter();
+        found.extend(wrong.map(|(key, why)| Problem::of_key(key, why)));
+        if self.dev && self.oidc.is_enabled() {
+            let why = "a development node has no authentication; remove [oidc] or dev";
+            found.push(Problem::of_key("dev", why));
         }
     }
 

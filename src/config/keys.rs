@@ -2,6 +2,7 @@
 //!
 //! Callers: `config::read`, `config::reference`. Invariant: `default` is what [`ServeConfig::default`] holds.
 
+mod oidc;
 mod sections;
 
 use std::path::PathBuf;
@@ -56,7 +57,7 @@ pub struct PeerKey {
     pub set: fn(&mut PeerConfig, &DeValue<'_>) -> Result<(), String>,
 }
 
-const fn key(path: &'static str, doc: &'static [&'static str]) -> Key {
+pub(super) const fn key(path: &'static str, doc: &'static [&'static str]) -> Key {
     Key {
         path,
         doc,
@@ -75,7 +76,10 @@ pub const EXAMPLE_SECRET: &str = "this-is-no-secret-make-your-own-one";
 
 /// Every key outside `[[peers]]`, in the order of the reference.
 pub fn keys() -> impl Iterator<Item = &'static Key> + Clone {
-    TOP.iter().chain(sections::KEYS)
+    TOP.iter()
+        .chain(sections::KEYS)
+        .chain(oidc::KEYS)
+        .chain(super::backup::KEYS)
 }
 
 /// Those in front of the first section.

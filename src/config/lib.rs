@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use punctual_raft::net::PeerSecrets;
 
+mod backup;
 mod check;
 mod environment;
 pub mod keys;
@@ -36,6 +37,7 @@ pub mod reference;
 mod typed;
 pub mod value;
 
+pub use backup::BackupConfig;
 pub use environment::{Environment, variable_of};
 pub use loaded::{Loaded, Setting};
 pub use read::{ConfigError, Problem};
@@ -109,6 +111,10 @@ pub struct ServeConfig {
     pub bounds: BoundsConfig,
     /// The HTTP calls that the node makes.
     pub http_calls: HttpCallsConfig,
+    /// Single sign-on.
+    pub oidc: punctual_oidc::Settings,
+    /// Scheduled backups.
+    pub backup: BackupConfig,
 }
 
 /// Another node, or this one, as the cluster's first configuration names it.
@@ -316,6 +322,8 @@ impl Default for ServeConfig {
                 queued_commands_max: 65_536,
             },
             http_calls: HttpCallsConfig::default(),
+            oidc: punctual_oidc::Settings::default(),
+            backup: BackupConfig::default(),
         }
     }
 }

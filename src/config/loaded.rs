@@ -27,10 +27,22 @@ pub struct Loaded {
 pub struct Setting {
     /// Section and name, such as `raft.heartbeat`.
     pub key: &'static str,
-    /// As TOML, which is JSON too; `None`: it is a secret.
+    /// As TOML; `None`: it is a secret.
     pub value: Option<String>,
     /// Where it comes from: `default`, the file with its line, a flag, or a variable of the environment.
     pub source: String,
+}
+
+impl Setting {
+    /// The value as JSON; `null` for a secret.
+    #[must_use]
+    pub fn json(&self) -> serde_json::Value {
+        let value = self
+            .value
+            .as_deref()
+            .and_then(|text| text.parse::<toml::Value>().ok());
+        serde_json::to_value(value).unwrap_or_default()
+    }
 }
 
 impl Loaded {

@@ -1,6 +1,6 @@
 //! Values of keys, from TOML and back.
 //!
-//! Callers: `config::keys`. Invariant: what is written here is read back as the same value, and is JSON too.
+//! Callers: `config::keys`. Invariant: what is written here is read back as the same value.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -29,6 +29,23 @@ pub(super) fn path_of(path: Option<&Path>) -> Option<String> {
 
 pub(super) fn list(texts: &[String]) -> Option<String> {
     serde_json::to_string(texts).ok()
+}
+
+/// A list of inline tables; `None` if it is empty.
+pub(super) fn tables_of<T: serde::Serialize>(items: &[T]) -> Option<String> {
+    let value = toml::Value::try_from(items).ok()?;
+    (!items.is_empty()).then(|| value.to_string())
+}
+
+pub(super) fn list_of<T: serde::de::DeserializeOwned>(v: &DeValue<'_>) -> Result<Vec<T>, String> {
+    let DeValue::Array(items) = v else {
+        return Err(format!("is {}; write a list in brackets", v.type_str()));
+    };
+    let read = |(item, number): (&toml::Spanned<DeValue<'_>>, usize)| {
+        T::deserialize(toml::de::ValueDeserializer::from(item.clone()))
+            .map_err(|why| format!("entry {number}: {}", why.message()))
+    };
+    items.iter().zip(1..).map(read).collect()
 }
 
 pub(super) fn span_of(span: Duration) -> Option<String> {

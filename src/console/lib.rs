@@ -5,7 +5,7 @@
 //! (what is done), [`session`] (who it is), [`show`] (how times, numbers and states look).
 //! Invariants:
 //! 1. Pages know the cluster through calls of the API alone, with the rights of whoever looks. There is no second way in.
-//! 2. A `GET` changes nothing. A form is taken from a page of this node only.
+//! 2. A `GET` changes nothing, except the identity provider's callback. A form is taken from a page of this node only.
 //! 3. Every page is a bounded number of bounded reads, whatever the cluster holds, and works without its script.
 
 mod actions;

@@ -38,6 +38,8 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     match parts.as_slice() {
         ["sign-in"] => session::page(visitor).await,
+        ["sign-in", "sso"] => session::sso::start(visitor).await,
+        ["sign-in", "callback"] => session::sso::callback(visitor).await,
         // Who has not signed in yet has not been denied anything: the audit log is spared.
         _ if !visitor.has_token() && !visitor.may("getOwnToken") => Err(Refused::new(401, "", "")),
         [""] => overview::page(visitor).await,

@@ -1,13 +1,16 @@
 //! Signing in and out.
 //!
-//! A session is a token that the visitor's own one has minted: it may no more, ends with it and after twelve hours, and stays
-//! in a cookie that scripts and other sites cannot read.
+//! A session is a derived token, either from the visitor's own token or from single sign-on. It stays in a cookie that scripts and
+//! other sites cannot read.
+
+pub(crate) mod sso;
 
 use askama::Template;
 use bytes::Bytes;
 use punctual_api::access::{Credential, PREFIX};
 use punctual_api::reply::Reply;
-use punctual_wire::{NewToken, Problem, Token};
+use punctual_oidc::People;
+use punctual_wire::{NewToken, Token};
 
 use crate::form::Fields;
 use crate::frame::Frame;
@@ -16,7 +19,7 @@ use crate::show::{encoded, is_local};
 use crate::visitor::{Refused, Visitor, problem, read};
 
 /// Seconds for which a browser keeps the session; the token ends then, too.
-const KEPT_SECONDS: u32 = 12 * 60 * 60;
+const KEPT_SECONDS: u64 = 12 * 60 * 60;
 
 /// Name of the cookie. Browsers take the prefix as a promise: sent back to this host only, and never over plain HTTP, except on
 /// the visitor's own machine. Ports share cookies, so the name of the cluster is in it.
@@ -29,18 +32,22 @@ fn name_of(cluster: &str) -> String {
 /// The token in a `Cookie` header.
 pub(crate) fn token_in<'c>(cookies: &'c str, cluster: &str) -> Option<&'c str> {
     let name = name_of(cluster);
-    let pairs = cookies
-        .split(';')
-        .filter_map(|pair| pair.trim().split_once('='));
-    let mut found = pairs.filter(|(n, value)| *n == name && value.starts_with(PREFIX));
+    let mut found = pairs(cookies).filter(|(n, value)| *n == name && value.starts_with(PREFIX));
     found.next().map(|(_, value)| value)
 }
 
-fn cookie(cluster: &str, value: &str, seconds: u32) -> String {
-    format!(
-        "{}={value}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax",
-        name_of(cluster)
-    )
+fn pairs(cookies: &str) -> impl Iterator<Item = (&str, &str)> {
+    cookies
+        .split(';')
+        .filter_map(|pair| pair.trim().split_once('='))
+}
+
+fn cookie(cluster: &str, value: &str, seconds: u64) -> String {
+    cookie_named(&name_of(cluster), value, seconds)
+}
+
+fn cookie_named(name: &str, value: &str, seconds: u64) -> String {
+    format!("{name}={value}; Path=/; Max-Age={seconds}; Secure; HttpOnly; SameSite=Lax")
 }
 
 #[derive(Template)]
@@ -49,7 +56,9 @@ struct SignIn<'a> {
     f: &'a Frame,
     /// Where to go then.
     to: &'a str,
-    problem: Option<&'a Problem>,
+    /// The console's address for single sign-on, if that is configured.
+    sso: Option<&'a str>,
+    problem: Option<&'a str>,
     /// The browser did not keep the session.
     was_lost: bool,
 }
@@ -70,18 +79,34 @@ pub(crate) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
         return Err(Refused::See(wanted(visitor).to_owned()));
     }
     let was_lost = visitor.param("kept").is_some() && !visitor.has_token();
-    draw(visitor, None, was_lost)
+    draw(visitor, wanted(visitor), None, was_lost)
 }
 
-fn draw(visitor: &Visitor, problem: Option<&Problem>, was_lost: bool) -> Result<Reply, Refused> {
+fn draw(
+    visitor: &Visitor,
+    to: &str,
+    problem: Option<&str>,
+    was_lost: bool,
+) -> Result<Reply, Refused> {
     let f = &Frame::bare(visitor, "Sign in");
-    let to = wanted(visitor);
     drawn(&SignIn {
+        sso: visitor.api().people().map(People::console_url),
         f,
         to,
         problem,
         was_lost,
     })
+}
+
+/// The sign-in page with the reason for a failure.
+fn failed(visitor: &Visitor, to: &str, why: &str) -> Result<Reply, Refused> {
+    draw(visitor, to, Some(&format!("Sign-in failed: {why}.")), false)
+}
+
+/// Gives the browser its session. The next page checks that the browser kept it.
+fn signed_in(visitor: &Visitor, to: &str, secret: &str, seconds: u64) -> Reply {
+    see(&format!("/sign-in?kept=1&to={}", encoded(to)))
+        .with("set-cookie", cookie(visitor.cluster(), secret, seconds))
 }
 
 /// Takes a token, and gives the browser one that it minted.
@@ -91,13 +116,10 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
     let credential = match Credential::of_header(&format!("Bearer {token}")) {
         Ok(credential) => credential,
         Err(_) => {
-            let problem = Problem {
-                detail: format!(
-                    "This is not a token. A token is {PREFIX} followed by 64 hexadecimal digits."
-                ),
-                ..Problem::default()
-            };
-            return draw(visitor, Some(&problem), false);
+            let problem = format!(
+                "This is not a token. A token is {PREFIX} followed by 64 hexadecimal digits."
+            );
+            return draw(visitor, wanted(visitor), Some(&problem), false);
         }
     };
     // Of all rights, only that to see payloads is not passed on unasked.
@@ -122,14 +144,16 @@ pub(crate) async fn sign_in(visitor: &Visitor) -> Result<Reply, Refused> {
         Ok(minted) => minted.secret,
         // A minted token cannot mint: it is the session itself.
         Err(_) if reply.status == 403 => token,
-        Err(_) => return draw(visitor, Some(&problem(&reply)), false),
+        Err(_) => {
+            return draw(
+                visitor,
+                wanted(visitor),
+                Some(&problem(&reply).detail),
+                false,
+            );
+        }
     };
-    // The page looks whether the browser kept it.
-    let next = format!("/sign-in?kept=1&to={}", encoded(wanted(visitor)));
-    Ok(see(&next).with(
-        "set-cookie",
-        cookie(visitor.cluster(), &secret, KEPT_SECONDS),
-    ))
+    Ok(signed_in(visitor, wanted(visitor), &secret, KEPT_SECONDS))
 }
 
 /// Ends the session, and its token with it.

@@ -92,6 +92,16 @@ impl Visitor {
         }
     }
 
+    /// For signing in, which happens before the visitor can make requests.
+    pub(crate) fn api(&self) -> &Api {
+        &self.api
+    }
+
+    /// The `Cookie` header.
+    pub(crate) fn cookies(&self) -> &str {
+        &self.visit.cookies
+    }
+
     pub(crate) fn method(&self) -> &str {
         &self.visit.request.method
     }

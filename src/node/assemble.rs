@@ -36,6 +36,7 @@ use punctual_console::Console;
 use punctual_leader::clock::{KeptClock, NothingKept};
 use punctual_leader::peer_clocks::MeasuredClocks;
 use punctual_leader::{Leader, LeaderParts};
+use punctual_oidc::Sso;
 use punctual_raft::net::{ListenParts, Presence, TcpTransport, introduce, listen};
 use punctual_raft::{
     Consensus, Forward, ForwardHandler, NodeParts, PeerHandler, TokioNode, other_voters,
@@ -56,9 +57,10 @@ const HAND_OVER: Duration = Duration::from_secs(3);
 pub(super) async fn serve(
     config: ServeConfig,
     data: &DataDir,
-    (open_files, first): (u16, FirstToken),
+    (open_files, first, background): (u16, FirstToken, crate::Background),
     raft_handle: Handle,
 ) -> Result<(), NodeError> {
+    let issuers = issuers(&config)?;
     let signals = Signals::listen()?;
     let listener = listening(config.listen, server::listen(config.listen))?;
     let (replica, unreadable) = open_state(&config, data, open_files)?;
@@ -98,12 +100,12 @@ pub(super) async fn serve(
         tls: tls.all(),
         config: api_config(&config, reserve),
     });
+    api.trust(issuers);
     api.show(Arc::new(Console::default()));
     late.set(Arc::new(Forwarded::new(Arc::clone(&api))), &rt);
     let calls = HttpCalls::start(&config, &api, &rt)
         .map_err(|error| NodeError::Config(format!("http_calls: {error}")))?;
-    let tending = Arc::clone(&api).tend_access(first);
-    let _access = AbortOnDrop::from(rt.spawn("access", Box::pin(tending)));
+    let _tasks = start_tasks(&config, &api, first, background);
     announce(&config, raft.node.status().members.voters.is_empty());
     let told = calls.as_ref().map(HttpCalls::shutdown);
     let parts = (Arc::clone(&raft.node), Arc::clone(&api), Arc::clone(&rt));
@@ -119,6 +121,28 @@ pub(super) async fn serve(
     }
     tracing::info!("stopped");
     Ok(())
+}
+
+fn issuers(config: &ServeConfig) -> Result<Sso, NodeError> {
+    Sso::new(&config.oidc).map_err(|(key, why)| NodeError::Config(format!("{key}: {why}")))
+}
+
+/// Starts the tasks that write through the API.
+fn start_tasks(
+    config: &ServeConfig,
+    api: &Arc<Api>,
+    first: FirstToken,
+    background: crate::Background,
+) -> Vec<AbortOnDrop> {
+    let rt = &api.runtime;
+    let mut tasks = vec![
+        rt.spawn("access", Box::pin(Arc::clone(api).tend_access(first))),
+        rt.spawn("background", background(Arc::clone(api), config)),
+    ];
+    if config.peer_listen.is_some() {
+        tasks.push(rt.spawn("members", Box::pin(Arc::clone(api).audit_members())));
+    }
+    tasks.into_iter().map(AbortOnDrop::from).collect()
 }
 
 /// Starts flushing the state and watching the disk.

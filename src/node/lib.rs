@@ -86,18 +86,22 @@ pub enum NodeError {
 /// Tells the operator of this node something that no log may hold.
 pub type Tell = Box<dyn Fn(&str) + Send + Sync>;
 
+/// Starts a task that a higher layer runs beside the API for as long as the node serves.
+pub type Background =
+    fn(std::sync::Arc<punctual_api::Api>, &ServeConfig) -> futures::future::BoxFuture<'static, ()>;
+
 /// Runs a node until it is told to stop (SIGTERM, SIGINT). Blocks; owns its runtimes. `tell` gets the first admin token, if
 /// this node makes it.
 ///
 /// # Errors
 /// [`NodeError`] when it cannot start.
-pub fn run(config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
+pub fn run(config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
     reload::defer_hangup()?;
     full_disk::wait(&config);
-    live(config, tell).inspect_err(|error| full_disk::outlast(error))
+    live(config, tell, background).inspect_err(|error| full_disk::outlast(error))
 }
 
-fn live(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
+fn live(mut config: ServeConfig, tell: Tell, background: Background) -> Result<(), NodeError> {
     let first = first_token(&config, tell)?;
     logging::install(&config.log).map_err(NodeError::Config)?;
     stop::end_process_on_panic();
@@ -122,7 +126,7 @@ fn live(mut config: ServeConfig, tell: Tell) -> Result<(), NodeError> {
     let outcome = api_threads.block_on(assemble::serve(
         config,
         &data,
-        (files.store, first),
+        (files.store, first, background),
         raft_handle,
     ));
     // Blocking work (a flush, a checkpoint) may still hold a thread; what it protects is durable already.
@@ -160,7 +164,9 @@ pub fn wrong_files(config: &ServeConfig) -> Vec<Problem> {
     let token = given_token(config).err();
     let token = token.map(|why| Problem::of_key("admin_token_file", why));
     let shown = Certificates::open(config).err();
-    token.into_iter().chain(shown).collect()
+    let issuers = punctual_oidc::Sso::new(&config.oidc).err();
+    let issuers = issuers.map(|(key, why)| Problem::of_key(key, why));
+    token.into_iter().chain(shown).chain(issuers).collect()
 }
 
 /// Says which certificates of a configuration run out soon.

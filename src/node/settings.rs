@@ -97,7 +97,7 @@ fn hosts(config: &ServeConfig) -> Vec<String> {
     let url = config.own_api_url();
     let host = url.split_once("://").map_or("", |(_, host)| host);
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    let own = std::iter::once(name.to_owned());
+    let own = std::iter::once(name.to_owned()).chain(config.oidc.console_host());
     own.chain(config.api_hosts.iter().cloned()).collect()
 }
 

@@ -1,0 +1,246 @@
+//! Backups that the leader takes on the schedule in its configuration.
+//!
+//! The last result is replicated, so a new leader neither repeats nor skips a backup. Old backups are deleted only after a new
+//! one has been verified and uploaded.
+
+mod programs;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+
+use crate::Incoming;
+use crate::shelf::{prune, remove};
+use punctual_api::Api;
+use punctual_api::access::Credential;
+use punctual_api::call::Request;
+use punctual_api::dispatch::Origin;
+use punctual_base::fault::Fault;
+use punctual_base::rt::blocking;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_calendar::Compiled;
+use punctual_config::{BackupConfig, ServeConfig};
+use punctual_model::cluster::{BackupAttempt, ClusterState};
+use punctual_model::command::Envelope;
+use punctual_model::command::admin::RecordBackup;
+use punctual_state::backup::manifest::Manifest;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The time from the start of a failed backup to the next attempt, unless the schedule comes due earlier.
+const RETRY: Millis = Millis::minutes(5);
+/// The pause after a result could not be stored. Without it, the same backup would be taken again at once.
+const UNRECORDED_PAUSE: Duration = Duration::from_secs(60);
+/// The feature level that [`RecordBackup`] needs.
+const LEVEL: u16 = 3;
+/// How much of an error is stored.
+const ERROR_CHARACTERS: usize = 500;
+
+/// The task that takes a node's scheduled backups. It ends at once if there is no schedule.
+pub fn on_schedule(api: Arc<Api>, config: &ServeConfig) -> BoxFuture<'static, ()> {
+    let config = config.backup.clone();
+    let Some((rule, directory)) = config.rule().zip(config.directory.clone()) else {
+        return Box::pin(std::future::ready(()));
+    };
+    api.expect_backups();
+    let runner = Runner {
+        api,
+        config,
+        directory,
+        not_uploaded: None,
+    };
+    Box::pin(runner.run(rule))
+}
+
+/// Whether a backup is due at log time `now`. The first one is due at once, so that a wrong setting shows immediately.
+pub(crate) fn is_due(rule: &Compiled, cluster: &ClusterState, now: Timestamp) -> bool {
+    let Some(latest) = cluster
+        .failed_backup
+        .as_ref()
+        .or(cluster.last_backup.as_ref())
+    else {
+        return true;
+    };
+    let next = rule.next(cluster.corrections.shown(latest.started_at));
+    next.is_some_and(|fire| fire.nominal <= cluster.corrections.shown(now))
+        || (latest.error.is_some() && now.since(latest.started_at) >= RETRY)
+}
+
+struct Runner {
+    api: Arc<Api>,
+    config: BackupConfig,
+    directory: PathBuf,
+    /// A verified backup whose upload failed. The next one replaces it, so that retries do not fill the directory.
+    not_uploaded: Option<PathBuf>,
+}
+
+impl Runner {
+    async fn run(mut self, rule: Compiled) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let started_at = self.api.leader.now();
+            let is_wanted = self.api.leader.in_office() && {
+                let state = self.api.replica.resident();
+                state.cluster.level() >= LEVEL && is_due(&rule, &state.cluster, started_at)
+            };
+            if !is_wanted {
+                continue;
+            }
+            let taken = tokio::time::timeout(self.config.timeout, self.take()).await;
+            let taken =
+                taken.unwrap_or_else(|_| Err("it took longer than backup.timeout".to_owned()));
+            match &taken {
+                Ok(name) => tracing::info!(name, "took a scheduled backup"),
+                Err(error) => tracing::error!(error, "the scheduled backup failed"),
+            }
+            let attempt = BackupAttempt {
+                started_at,
+                node: self.api.config.node,
+                error: taken
+                    .as_ref()
+                    .err()
+                    .map(|text| text.chars().take(ERROR_CHARACTERS).collect()),
+                name: taken.unwrap_or_default(),
+            };
+            let record = Envelope::leader(RecordBackup { attempt }.into());
+            if self.api.leader.submit(vec![record]).await.is_err() {
+                tokio::time::sleep(UNRECORDED_PAUSE).await;
+            }
+        }
+    }
+
+    /// Takes one backup, and returns its name.
+    async fn take(&mut self) -> Result<String, String> {
+        let (path, manifest) = self.write().await?;
+        let name = path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        let unverified = Unverified(Some(path.clone()));
+        programs::verify(&path).await?;
+        unverified.keep();
+        if let Some(earlier) = self.not_uploaded.replace(path.clone()) {
+            let _may_be_gone = self.on_disk(move || remove(&earlier)).await;
+        }
+        if let Some((program, arguments)) = self.config.command.split_first() {
+            let arguments = arguments.iter().map(|word| word.replace("{name}", &name));
+            programs::upload(self.api.runtime.as_ref(), program, arguments, path).await?;
+        }
+        self.not_uploaded = None;
+        let (directory, keep) = (self.directory.clone(), self.config.keep);
+        let pruned = self
+            .on_disk(move || prune(&directory, &manifest, keep))
+            .await;
+        pruned
+            .map_err(|why| format!("{name} is good, but old backups cannot be deleted: {why}"))?;
+        Ok(name)
+    }
+
+    async fn write(&self) -> Result<(PathBuf, Manifest), String> {
+        let directory = self.directory.clone();
+        let mut incoming = self.on_disk(move || Incoming::begin(&directory)).await?;
+        let request = Request {
+            method: "GET".to_owned(),
+            path: "/v1/cluster/backup".to_owned(),
+            credential: Credential::Vouched,
+            ..Request::default()
+        };
+        let reply = self.api.answer(request, Origin::Node).await;
+        let Some((total, mut pieces)) = reply
+            .pieces
+            .as_ref()
+            .and_then(|it| Some((it.total, it.take()?)))
+        else {
+            return Err(String::from_utf8_lossy(&reply.body).into_owned());
+        };
+        check_space(
+            &self.directory,
+            total
+                .unwrap_or(0)
+                .saturating_add(self.api.config.disk_reserve),
+        )?;
+        while let Some(piece) = pieces.recv().await {
+            let piece = piece.map_err(|error| error.to_string())?;
+            incoming = self
+                .on_disk(move || incoming.take(&piece).map(|()| incoming))
+                .await?;
+        }
+        self.on_disk(move || incoming.finish()).await
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, String> {
+        let done = blocking(self.api.runtime.as_ref(), work).await;
+        done.ok_or("the node is stopping")?
+            .map_err(|fault| fault.to_string())
+    }
+}
+
+/// Deletes a backup that fails verification or runs out of time, so that it never counts towards `backup.keep`.
+struct Unverified(Option<PathBuf>);
+
+impl Unverified {
+    fn keep(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Unverified {
+    fn drop(&mut self) {
+        if let Some(Err(fault)) = self.0.as_deref().map(remove) {
+            tracing::warn!(%fault, "an unverified backup cannot be deleted");
+        }
+    }
+}
+
+/// The directory may share a disk with the node's data, which a backup must not fill.
+fn check_space(directory: &Path, needed: u64) -> Result<(), String> {
+    let Ok(disk) = nix::sys::statvfs::statvfs(directory) else {
+        return Ok(());
+    };
+    let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
+    // Some network file systems report no size.
+    if disk.blocks() == 0 || free >= u128::from(needed) {
+        return Ok(());
+    }
+    Err(format!(
+        "{} has {} MiB free, but the backup and disk_reserve need {} MiB; free space there, or lower backup.keep",
+        directory.display(),
+        free >> 20,
+        needed >> 20
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_is_due_at_first_then_on_schedule_and_soon_after_a_failure() {
+        let config = BackupConfig {
+            schedule: Some("CRON_TZ=Europe/Berlin 0 3 * * *".to_owned()),
+            ..BackupConfig::default()
+        };
+        let rule = config.rule().unwrap();
+        let at = |time: &str| Timestamp::parse_rfc3339(&format!("2026-01-{time}:00Z")).unwrap();
+        let attempt = |time: &str, error: Option<&str>| BackupAttempt {
+            started_at: at(time),
+            node: 1,
+            name: String::new(),
+            error: error.map(str::to_owned),
+        };
+        let mut cluster = ClusterState::default();
+        assert!(is_due(&rule, &cluster, at("05T12:00")));
+        cluster.last_backup = Some(attempt("05T02:00", None));
+        let due = ["05T02:00", "06T01:59", "06T02:00", "09T12:00"]
+            .map(|time| is_due(&rule, &cluster, at(time)));
+        assert_eq!(due, [false, false, true, true]);
+        cluster.failed_backup = Some(attempt("06T02:00", Some("no space")));
+        let due = ["06T02:04", "06T02:05"].map(|time| is_due(&rule, &cluster, at(time)));
+        assert_eq!(due, [false, true]);
+    }
+}

@@ -1,0 +1,135 @@
+//! The `[backup]` section: its values, keys and checks.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::Problem;
+use super::keys::{Key, Scope, key};
+use super::typed::{count, list, list_of, path_of, plain, quoted, span, span_of, text};
+use punctual_base::rule::{RuleSpec, When};
+use punctual_calendar::{Compiled, ZoneData};
+
+/// Scheduled backups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupConfig {
+    /// A cron expression; `None` turns scheduled backups off.
+    pub schedule: Option<String>,
+    /// Where backups are written and verified.
+    pub directory: Option<PathBuf>,
+    /// How many backups stay in the directory.
+    pub keep: u32,
+    /// A program and its arguments, which gets each backup on standard input; empty for none.
+    pub command: Vec<String>,
+    /// The time limit of one backup, including the command.
+    pub timeout: Duration,
+}
+
+impl Default for BackupConfig {
+    fn default() -> Self {
+        Self {
+            schedule: None,
+            directory: None,
+            keep: 7,
+            command: Vec::new(),
+            timeout: Duration::from_secs(2 * 3_600),
+        }
+    }
+}
+
+fn compile(cron: &str) -> Result<Compiled, String> {
+    let spec = RuleSpec::new(When::Cron(cron.to_owned()));
+    Compiled::new(&spec, &ZoneData::bundled(), "backup").map_err(|errors| {
+        let details: Vec<String> = errors.into_iter().map(|error| error.detail).collect();
+        details.join("; ")
+    })
+}
+
+impl BackupConfig {
+    /// The schedule, if one is set.
+    #[must_use]
+    pub fn rule(&self) -> Option<Compiled> {
+        compile(self.schedule.as_ref()?).ok()
+    }
+
+    pub(super) fn check(&self, found: &mut Vec<Problem>) {
+        let mut add = |key, why: &str| found.push(Problem::of_key(key, why));
+        match (&self.schedule, &self.directory) {
+            (Some(_), None) => add(
+                "backup.directory",
+                "is missing; backups are verified there, also when a command uploads them",
+            ),
+            (None, _) if *self != Self::default() => add(
+                "backup.schedule",
+                "is missing, so no backup would be taken; write \"0 3 * * *\", or remove [backup]",
+            ),
+            _ => {}
+        }
+        if self.keep == 0 && self.command.is_empty() {
+            add(
+                "backup.keep",
+                "would delete every backup; raise it, or set backup.command",
+            );
+        }
+    }
+}
+
+const fn shared(path: &'static str, doc: &'static [&'static str]) -> Key {
+    Key {
+        scope: Scope::Cluster,
+        since: "0.2.0",
+        ..key(path, doc)
+    }
+}
+
+pub(super) const KEYS: &[Key] = &[
+    Key {
+        example: "\"0 3 * * *\"",
+        range: "a cron expression in UTC, or with a prefix such as CRON_TZ=Europe/Berlin",
+        set: |c, v| {
+            let cron = text(v)?;
+            compile(&cron).map(|_| c.backup.schedule = Some(cron))
+        },
+        get: |c| quoted(c.backup.schedule.as_ref()?),
+        ..shared("backup.schedule", &["When the leader takes a backup."])
+    },
+    Key {
+        example: "\"backups\"",
+        range: "a directory, relative to the working directory",
+        set: |c, v| text(v).map(|t| c.backup.directory = Some(PathBuf::from(t))),
+        get: |c| path_of(c.backup.directory.as_deref()),
+        ..shared(
+            "backup.directory",
+            &["Where backups are written and verified."],
+        )
+    },
+    Key {
+        default: "7",
+        range: "1 to 10,000; 0 with backup.command",
+        set: |c, v| count(v, 0, 10_000).map(|n| c.backup.keep = n),
+        get: |c| plain(c.backup.keep),
+        ..shared(
+            "backup.keep",
+            &["How many of this cluster's backups stay in the directory."],
+        )
+    },
+    Key {
+        example: "[\"rclone\",\"rcat\",\"remote:backups/{name}.tar\"]",
+        range: "a program and its arguments, in which {name} is the backup's name",
+        set: |c, v| list_of(v).map(|words| c.backup.command = words),
+        get: |c| list(&c.backup.command).filter(|_| !c.backup.command.is_empty()),
+        ..shared(
+            "backup.command",
+            &["A command that gets each verified backup as a tar archive on standard input."],
+        )
+    },
+    Key {
+        default: "\"2h\"",
+        range: "1s to 24h",
+        set: |c, v| span(v, 1_000, 86_400_000).map(|d| c.backup.timeout = d),
+        get: |c| span_of(c.backup.timeout),
+        ..shared(
+            "backup.timeout",
+            &["The time limit of one backup, including the command."],
+        )
+    },
+];

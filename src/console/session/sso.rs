@@ -1,0 +1,121 @@
+//! Signing in through the identity provider.
+//!
+//! The browser keeps the attempt's secret in a cookie, so the callback can arrive at any node, but only in the same browser.
+
+use punctual_api::access::Credential;
+use punctual_api::call::percent_decode;
+use punctual_api::reply::Reply;
+use punctual_oidc::{Attempt, loopback_port};
+use punctual_wire::{NewToken, RedeemCode, SsoProvider};
+
+use super::{cookie_named, failed, name_of, pairs, signed_in, wanted};
+use crate::pages::see;
+use crate::show::{encoded, is_local};
+use crate::visitor::{Refused, Visitor, problem, read};
+
+/// How long a person has to sign in.
+const ATTEMPT_SECONDS: u64 = 600;
+/// The longest address to return to. Browsers drop cookies above 4 KiB.
+const RETURN_BYTES: usize = 2_048;
+
+/// Each attempt has its own cookie, so that two tabs can sign in at once.
+fn cookie_name(visitor: &Visitor, state: &str) -> String {
+    let part = state.get(..8).unwrap_or_default();
+    format!("{}-sso-{part}", name_of(visitor.cluster()))
+}
+
+/// Sends the browser to the provider.
+pub(crate) async fn start(visitor: &Visitor) -> Result<Reply, Refused> {
+    let reply = visitor
+        .call_as(
+            Credential::None,
+            "GET",
+            ("/v1/sso", &[]),
+            &[],
+            Default::default(),
+        )
+        .await;
+    let Ok(provider) = read::<SsoProvider>(&reply) else {
+        return failed(visitor, wanted(visitor), &problem(&reply).detail);
+    };
+    let Some(attempt) = visitor.api().runtime.secret().map(Attempt::new) else {
+        return failed(
+            visitor,
+            wanted(visitor),
+            "the system's random number generator failed",
+        );
+    };
+    let to = Some(encoded(wanted(visitor))).filter(|to| to.len() <= RETURN_BYTES);
+    let value = format!("{}.{}", attempt.verifier(), to.unwrap_or_default());
+    let cookie = cookie_named(
+        &cookie_name(visitor, &attempt.state(None)),
+        &value,
+        ATTEMPT_SECONDS,
+    );
+    Ok(see(&attempt.url(&provider.authorization_url, None)).with("set-cookie", cookie))
+}
+
+/// The attempt of this browser that has `state`, and where to go after it.
+fn attempt_of(visitor: &Visitor, state: &str) -> Option<(Attempt, String)> {
+    let name = cookie_name(visitor, state);
+    let (_, value) = pairs(visitor.cookies()).find(|(other, _)| *other == name)?;
+    let (verifier, to) = value.split_once('.')?;
+    let attempt = Attempt::resume(verifier);
+    let to = percent_decode(to).filter(|to| is_local(to));
+    (attempt.state(None) == state).then(|| (attempt, to.unwrap_or_else(|| "/".to_owned())))
+}
+
+/// Handles the provider's response.
+pub(crate) async fn callback(visitor: &Visitor) -> Result<Reply, Refused> {
+    let state = visitor.param("state").unwrap_or_default();
+    if let Some(port) = loopback_port(state).filter(|_| visitor.api().people().is_some()) {
+        // `punctual login` started this attempt. The code is useless without the verifier that it holds.
+        let names = ["state", "code", "error", "error_description"];
+        let pair = |name: &&str| Some(format!("{name}={}", encoded(visitor.param(name)?)));
+        let query: Vec<String> = names.iter().filter_map(pair).collect();
+        return Ok(see(&format!(
+            "http://127.0.0.1:{port}/callback?{}",
+            query.join("&")
+        )));
+    }
+    let Some((attempt, to)) = attempt_of(visitor, state) else {
+        let why = "it was started in another browser, is already finished, or took more than 10 minutes; sign in again";
+        return failed(visitor, "/", why);
+    };
+    let spent = cookie_named(&cookie_name(visitor, state), "", 0);
+    Ok(finish(visitor, &attempt, &to)
+        .await?
+        .with("set-cookie", spent))
+}
+
+async fn finish(visitor: &Visitor, attempt: &Attempt, to: &str) -> Result<Reply, Refused> {
+    let Some(code) = visitor.param("code") else {
+        let why = visitor
+            .param("error_description")
+            .or(visitor.param("error"));
+        return failed(
+            visitor,
+            to,
+            &format!(
+                "the identity provider reported {:?}",
+                why.unwrap_or_default()
+            ),
+        );
+    };
+    let body = serde_json::to_vec(&RedeemCode::new(code, attempt.verifier())).unwrap_or_default();
+    let reply = visitor
+        .call_as(
+            Credential::None,
+            "POST",
+            ("/v1/sso:redeem", &[]),
+            &[],
+            body.into(),
+        )
+        .await;
+    let Ok(new) = read::<NewToken>(&reply) else {
+        return failed(visitor, to, &problem(&reply).detail);
+    };
+    let times = new.token.created_at.zip(new.token.expires_at);
+    let seconds = times.map_or(0, |(from, until)| until.0.since(from.0).0.div_ceil(1_000));
+    Ok(signed_in(visitor, to, &new.secret, seconds))
+}

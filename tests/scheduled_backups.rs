@@ -1,0 +1,171 @@
+//! Scheduled backups of a real node, whose manual clock the tests move.
+
+#![allow(
+    clippy::expect_used,
+    clippy::disallowed_methods,
+    reason = "a test fails by panicking, and waits for real processes"
+)]
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+mod processes;
+
+use processes::{PATIENCE, Process, free_address, punctual};
+
+struct Node {
+    process: Option<Process>,
+    dir: tempfile::TempDir,
+    address: SocketAddr,
+}
+
+impl Node {
+    fn start(settings: &str) -> Self {
+        let (dir, address) = (tempfile::tempdir().expect("a directory"), free_address());
+        let config = format!(
+            "dev = true\nclock = \"manual\"\ndata_dir = \"data\"\nlisten = \"{address}\"\ndisk_reserve = \"1MiB\"\n\
+             [backup]\nschedule = \"0 3 * * *\"\ndirectory = \"backups\"\n{settings}\n"
+        );
+        fs::write(dir.path().join("node.toml"), config).expect("a file");
+        let mut serve = punctual(&["serve", "--config", "node.toml"]);
+        let child = serve.current_dir(&dir).stderr(Stdio::null()).spawn();
+        let process = Some(Process(child.expect("the binary starts")));
+        Self {
+            process,
+            dir,
+            address,
+        }
+    }
+
+    /// Standard output and standard error.
+    fn run(&self, line: &str) -> String {
+        let mut command = punctual(&line.split(' ').collect::<Vec<_>>());
+        command.env("PUNCTUAL_SERVER", format!("http://{}", self.address));
+        let output = command
+            .current_dir(&self.dir)
+            .stdout(Stdio::piped())
+            .output();
+        let output = output.expect("the binary starts");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    fn http(&self, request_line: &str, body: &str) -> String {
+        let mut stream = TcpStream::connect(self.address).expect("a connection");
+        let head = format!(
+            "Host: localhost\r\nConnection: close\r\nContent-Length: {}",
+            body.len()
+        );
+        write!(stream, "{request_line} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        response
+    }
+
+    fn advance(&self, by: &str) {
+        let response = self.http(
+            "POST /v1/dev/clock:advance",
+            &format!(r#"{{"by": "{by}"}}"#),
+        );
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
+
+    fn wait_for_status(&self, is_wanted: impl Fn(&str) -> bool) -> String {
+        let began = Instant::now();
+        loop {
+            let status = self.run("status");
+            if is_wanted(&status) {
+                return status;
+            }
+            assert!(began.elapsed() < 2 * PATIENCE, "{status}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// Waits until the last good backup is another than `before`, and returns its name.
+    fn next_backup(&self, before: &str) -> String {
+        let name =
+            |status: &str| Some(status.split_once(" ago (")?.1.split_once(',')?.0.to_owned());
+        name(&self.wait_for_status(|status| name(status).is_some_and(|name| name != before)))
+            .expect("a name")
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn files(&self, directory: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.path(directory)).expect("a directory");
+        let mut names: Vec<_> = entries
+            .map(|entry| {
+                entry
+                    .expect("an entry")
+                    .file_name()
+                    .to_string_lossy()
+                    .into_owned()
+            })
+            .collect();
+        names.sort();
+        names
+    }
+}
+
+#[test]
+fn backups_follow_the_schedule_and_only_the_newest_are_kept() {
+    let node = Node::start("keep = 2");
+    let mut names = vec![node.next_backup("")];
+    fs::create_dir(node.path("backups/notes")).expect("a directory");
+    for day in 0..2 {
+        node.advance("1d");
+        names.push(node.next_backup(&names[day]));
+    }
+    let mut kept = vec![names[1].clone(), names[2].clone(), "notes".to_owned()];
+    kept.sort();
+    assert_eq!(node.files("backups"), kept);
+    let metrics = node.http("GET /metrics", "");
+    assert!(
+        metrics.contains("\npunctual_backup_age_seconds 0")
+            && metrics.contains("\npunctual_backup_failing 0"),
+        "{metrics}"
+    );
+}
+
+#[test]
+fn a_failed_upload_is_reported_and_retried_and_the_upload_verifies() {
+    let mut node = Node::start(
+        r#"keep = 0
+        command = ["sh", "-c", "cat > remote/{name}.tar"]"#,
+    );
+    let failed = node.wait_for_status(|status| status.contains("backup.command failed"));
+    assert!(
+        failed.contains("remote/") && failed.contains("last good backup: none yet"),
+        "{failed}"
+    );
+    assert!(
+        node.http("GET /metrics", "")
+            .contains("\npunctual_backup_failing 1")
+    );
+    node.run("queue put mail");
+    fs::create_dir(node.path("remote")).expect("a directory");
+    node.advance("5m");
+    let name = node.next_backup("");
+    assert!(!node.run("status").contains("backup.command"));
+    assert!(node.files("backups").is_empty());
+
+    fs::create_dir(node.path("unpacked")).expect("a directory");
+    let mut tar = Command::new("tar");
+    tar.args(["-C", "unpacked", "-xf", &format!("remote/{name}.tar")]);
+    assert!(tar.current_dir(&node.dir).status().expect("tar").success());
+    node.process = None;
+    let verified = node.run("backup verify unpacked");
+    assert!(verified.contains("ok at index"), "{verified}");
+}
+
+#[test]
+fn a_command_that_hangs_runs_out_of_time() {
+    let node = Node::start("timeout = \"2s\"\ncommand = [\"sleep\", \"60\"]");
+    node.wait_for_status(|status| status.contains("longer than backup.timeout"));
+}
