@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand};
 use super::failure::Failure;
 use super::output::{Color, Format};
 use super::{
-    audit, backup, brake, calendar, cluster, execution, exit, forecast, import, key, kind,
+    audit, backup, brake, calendar, cluster, execution, exit, forecast, import, key, kind, login,
     operation, preview, queue, schedule, tenant, throttle, token, tzdata, workers,
 };
 use punctual_base::rt::SystemClock;
@@ -107,6 +107,16 @@ pub(super) struct Connection {
     )]
     pub(super) token_file: Option<PathBuf>,
 
+    /// File containing a JWT from a trusted issuer, which is exchanged for a token and renewed when needed.
+    #[arg(
+        long,
+        global = true,
+        env = "PUNCTUAL_JWT_FILE",
+        value_name = "FILE",
+        help_heading = "Server"
+    )]
+    pub(super) jwt_file: Option<PathBuf>,
+
     /// Request timeout, including retries.
     #[arg(
         long,
@@ -140,7 +150,7 @@ impl Connection {
         clippy::disallowed_methods,
         reason = "clap reads the environment only for flags, and a secret must not be one: everybody on the machine sees them"
     )]
-    fn token(&self) -> Result<Option<ApiToken>, Failure> {
+    pub(super) fn given_token(&self) -> Result<Option<ApiToken>, Failure> {
         const NAME: &str = "PUNCTUAL_TOKEN";
         let (place, text) = match &self.token_file {
             Some(path) => {
@@ -158,9 +168,17 @@ impl Connection {
         ApiToken::read(&text).map(Some).map_err(wrong)
     }
 
+    /// The given token, else that of `punctual login`. A JWT file takes the place of a saved sign-in.
+    fn token(&self) -> Result<Option<ApiToken>, Failure> {
+        match self.given_token()? {
+            None if self.jwt_file.is_none() => login::saved::token(&self.server),
+            given => Ok(given),
+        }
+    }
+
     /// Switches to the token's tenant if the token is limited to exactly one. For commands that were given no tenant.
     pub(super) async fn use_tenant_of_token(&mut self, needs_server: bool) -> Result<(), Failure> {
-        if self.token()?.is_none() {
+        if self.token()?.is_none() && self.jwt_file.is_none() {
             return Ok(());
         }
         let (client, call) = (self.client()?, Call::new(Method::Get, "/v1/tokens:self"));
@@ -183,10 +201,17 @@ impl Connection {
     }
 
     pub(super) fn client(&self) -> Result<Client, Failure> {
+        match (self.token()?, &self.jwt_file) {
+            (None, Some(file)) => Ok(self.client_with(None)?.with_jwt_file(file)),
+            (token, _) => self.client_with(token),
+        }
+    }
+
+    pub(super) fn client_with(&self, token: Option<ApiToken>) -> Result<Client, Failure> {
         let options = Options {
             tenant: self.tenant.clone(),
             authorities: self.authorities()?,
-            token: self.token()?,
+            token,
             deadline: self.timeout,
             try_timeout: Options::default().try_timeout.min(self.timeout),
         };
@@ -258,6 +283,10 @@ pub(super) enum Noun {
     /// Manage external schedulers: pg_cron, a host's cron or an HTTP service.
     #[command(subcommand)]
     Provider(super::provide::Verb),
+    /// Sign in with single sign-on. Later commands for the same server use the saved token.
+    Login(login::Login),
+    /// Revoke and forget the token that `login` saved.
+    Logout,
     /// Manage API tokens.
     #[command(subcommand)]
     Token(token::Verb),

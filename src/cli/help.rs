@@ -27,7 +27,7 @@ const GROUPS: &[(&str, &str)] = &[
         "External jobs and drift",
         "provider resource drift quarantine move",
     ),
-    ("Tenants and access", "tenant token audit feed"),
+    ("Tenants and access", "login logout tenant token audit feed"),
     ("Servers", "serve config cluster backup store bench"),
 ];
 

@@ -52,6 +52,7 @@ mod import;
 mod key;
 mod kind;
 mod logging;
+mod login;
 mod logs;
 mod newer_server;
 mod notify;
@@ -205,6 +206,8 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<exit::Code, Failure
             }
             Ok(exit::Code::Ok)
         }),
+        Noun::Login(args) => block_on(login::login(&args, &connection, output)),
+        Noun::Logout => block_on(login::logout(&connection, output)),
         Noun::Serve(serve) => serve::run(&serve, output),
         Noun::Config(verb) => config::run(&verb, output),
         Noun::Store(verb) => store::run(&verb, &connection, output),

@@ -4,11 +4,16 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::{millis, shown};
 use super::output::Output;
-use punctual_client::Client;
-use punctual_wire::{Concern, ConcernObject};
+use punctual_base::time::Millis;
+use punctual_base::time::duration::rough;
+use punctual_client::{Call, Client, Method};
+use punctual_wire::{BackupStatus, Concern, ConcernObject};
 
 pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failure> {
     let answer = client.overview().await?;
+    // An older server does not have this endpoint.
+    let backup = Call::new(Method::Get, "/v1/cluster/backup/status");
+    let backup = client.call_once::<BackupStatus>(backup).await.ok();
     output.answer(&answer, |overview| {
         if overview.concerns.is_empty() {
             output.line("nothing needs attention");
@@ -23,6 +28,9 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
         if overview.more > 0 {
             output.line(&format!("and {} more", overview.more));
         }
+        if let Some(backup) = backup.filter(|backup| backup.value.scheduled) {
+            output.line(&last_backup(&backup.value));
+        }
         if let Some(hour) = &overview.hour {
             output.line(&format!(
                 "since {}: {} succeeded, {} failed, {} skipped; lateness p50 {}, p99 {}",
@@ -36,6 +44,16 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
         }
     });
     Ok(Code::Ok)
+}
+
+fn last_backup(backup: &BackupStatus) -> String {
+    match (&backup.name, backup.age_ms, backup.node) {
+        (Some(name), Some(age), Some(node)) => format!(
+            "last good backup: {} ago ({name}, on node {node})",
+            rough(Millis(age))
+        ),
+        _ => "last good backup: none yet".to_owned(),
+    }
 }
 
 /// The command that says more.

@@ -9,15 +9,19 @@ const DEFAULT_SERVER: &str = "http://127.0.0.1:7070";
 
 impl Client {
     /// A client for the servers in `PUNCTUAL_SERVER` (default: `http://127.0.0.1:7070`), with [`Options::from_env`].
+    /// Without a token, it passes `PUNCTUAL_JWT_FILE` to [`Client::with_jwt_file`].
     ///
     /// # Errors
     /// [`Error::Settings`] when a variable or the file that it names cannot be used.
     pub fn from_env() -> Result<Self, Error> {
         let servers = variable("PUNCTUAL_SERVER");
-        Self::connect(
-            servers.as_deref().unwrap_or(DEFAULT_SERVER),
-            Options::from_env()?,
-        )
+        let options = Options::from_env()?;
+        let jwt_file = variable("PUNCTUAL_JWT_FILE").filter(|_| options.token.is_none());
+        let client = Self::connect(servers.as_deref().unwrap_or(DEFAULT_SERVER), options)?;
+        Ok(match jwt_file {
+            Some(file) => client.with_jwt_file(file),
+            None => client,
+        })
     }
 }
 

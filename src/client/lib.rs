@@ -71,6 +71,7 @@ mod queues;
 mod retry;
 mod schedules;
 mod servers;
+mod sso;
 mod steps;
 pub mod task;
 mod tenants;

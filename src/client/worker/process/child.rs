@@ -140,6 +140,7 @@ fn start(command: &Command, group: &Group) -> Result<Child, String> {
         // The worker's own, and its commands may be anybody's.
         .env_remove("PUNCTUAL_TOKEN")
         .env_remove("PUNCTUAL_TOKEN_FILE")
+        .env_remove("PUNCTUAL_JWT_FILE")
         .envs(&command.env)
         .envs(group.mark())
         .stdin(Stdio::piped())
