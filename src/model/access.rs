@@ -39,6 +39,10 @@ pub struct TokenSpec {
     pub parent: Option<TokenId>,
     /// Log time of its end; `None`: when it is revoked.
     pub expires_at: Option<Timestamp>,
+    /// Collections in which a token with `tenants` may use the control plane, by name or prefix; empty: none.
+    pub collections: Vec<String>,
+    /// External providers that it may use in those collections, in the same format.
+    pub providers: Vec<String>,
 }
 
 /// A token's row.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use punctual_base::ids::{CalendarId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::{
-    ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect,
+    ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect, StepPurpose,
 };
 
 /// The provider of this scheduler's own objects.
@@ -162,9 +162,31 @@ pub struct PlannedChange {
     pub after: Option<DesiredState>,
     /// [`ResourceSpec::pinned`] afterwards.
     pub pinned: Vec<String>,
+    /// It restores the stored version, which has drifted or failed. Not part of the hash.
+    pub is_repair: bool,
+    /// The resource that gets `name`. `base`, `version` and `before` are those of this resource.
+    pub renamed_from: Option<ResourceName>,
 }
 
 impl PlannedChange {
+    /// Whether it starts an operation at a provider.
+    #[must_use]
+    pub fn reaches_provider(&self) -> bool {
+        let mut sides = self.before.iter().chain(&self.after);
+        self.action != ChangeAction::Release && sides.any(|side| side.foreign.is_some())
+    }
+
+    /// The kind of operation, as the `operations` selector of a policy names it.
+    #[must_use]
+    pub fn purpose(&self) -> StepPurpose {
+        match self.before.as_ref().zip(self.after.as_ref()) {
+            _ if self.action == ChangeAction::Delete => StepPurpose::Delete,
+            Some((before, after)) if before.provider != after.provider => StepPurpose::Move,
+            _ if self.is_repair => StepPurpose::Repair,
+            _ => StepPurpose::Apply,
+        }
+    }
+
     /// Whether it leaves the resource at a provider, or removes it from one.
     #[must_use]
     pub fn is_foreign(&self) -> bool {
@@ -258,6 +280,10 @@ pub struct Evaluation {
     pub findings: Vec<PolicyFinding>,
     /// Who has to approve, by policy.
     pub required: BTreeMap<String, Approvers>,
+    /// For the audit log: the active policies that cover a change and have no finding, each with its version and rules.
+    pub allowed_by: Vec<String>,
+    /// The strictest rollout that a policy requires, and the name of that policy.
+    pub waves: Option<(Waves, String)>,
 }
 
 /// One rule that has something to say. Sorts as [`Evaluation::findings`].
@@ -281,6 +307,8 @@ pub struct ControlState {
     /// Of each policy the newest version, behind the one that holds until that takes effect.
     pub policies: BTreeMap<String, Vec<PolicyVersion>>,
     pub resource_count: u64,
+    /// Number of deleted resources whose versions were archived. It numbers the archives.
+    pub deleted_count: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -308,6 +336,7 @@ pub struct PolicyScope {
     pub providers: Vec<String>,
     pub labels: BTreeMap<String, String>,
     pub actions: Vec<ChangeAction>,
+    pub operations: Vec<StepPurpose>,
 }
 
 /// See the type of this name in `wire`. An empty list is no rule.
@@ -326,6 +355,18 @@ pub struct PolicyRules {
     pub max_percent: Option<u64>,
     pub approvers: Option<Approvers>,
     pub max_in_flight: BTreeMap<String, u32>,
+    pub waves: Option<Waves>,
+}
+
+/// How a plan rolls out its changes at providers. The strictest sorts first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Waves {
+    /// Changes in the first wave.
+    pub first: u32,
+    /// Changes in each later wave.
+    pub size: u32,
+    /// The plan stops when more of its changes than this have failed.
+    pub max_failures: u32,
 }
 
 /// Opens at each occurrence of `cron`.

@@ -75,6 +75,8 @@ pub struct AuditRecord {
     /// Name of the object (`tenant/schedule`, `queue`, …). From feature level 3 on, `operation.create` appends a space and
     /// [`OperationSpec::summary`](crate::operation::OperationSpec::summary).
     pub target: String,
+    /// Text that may quote a job or a provider. Only callers that see payloads get it, so it is not in the hash chain.
+    pub detail: Option<String>,
 }
 
 /// The audit chain after some link; all zeros before the first.

@@ -170,6 +170,8 @@ pub struct ResourceOperation {
     /// The side that an undo disables was never seen enabled, so it has run nothing.
     pub keeps_cut: bool,
     pub missed: u32,
+    /// When a repair or retry was requested without a plan. Such an operation passes the policies itself.
+    pub repair_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,6 +183,18 @@ pub struct ReconciliationCheckpoint {
     pub verified_at: Timestamp,
     pub adapter_version: Option<String>,
     pub last_error: Option<String>,
+}
+
+/// An operation that a newer one has replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastOperation {
+    pub number: u64,
+    pub purpose: StepPurpose,
+    pub resource_version: u64,
+    pub author: String,
+    pub created_at: Timestamp,
+    /// `None`: it was still open.
+    pub ended: Option<StepStatus>,
 }
 
 /// All that is known and under way of one resource at providers.
@@ -206,6 +220,8 @@ pub struct Reconciliation {
     pub paused_until: Option<Timestamp>,
     /// The only one whose reports count.
     pub execution: Option<ExecutionId>,
+    /// The operations before the latest, oldest first.
+    pub earlier: Vec<PastOperation>,
 }
 
 impl Reconciliation {

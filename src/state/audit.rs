@@ -70,10 +70,31 @@ impl Context<'_> {
     /// # Errors
     /// [`Fault::Invariant`] for a value over the bound.
     pub fn audit(&mut self, tenant: TenantNo, action: &str, target: String) -> Result<(), Fault> {
+        self.write_audit(tenant, self.audit_record(action.to_owned(), target))
+    }
+
+    /// As [`Context::audit`], with the server's own `reason` in place of the caller's.
+    pub(crate) fn audit_note(
+        &mut self,
+        tenant: TenantNo,
+        (action, target): (&str, String),
+        reason: String,
+        detail: Option<String>,
+    ) -> Result<(), Fault> {
+        let record = AuditRecord {
+            reason: Some(reason),
+            detail,
+            ..self.audit_record(action.to_owned(), target)
+        };
+        self.write_audit(tenant, record)
+    }
+
+    fn write_audit(&mut self, tenant: TenantNo, mut record: AuditRecord) -> Result<(), Fault> {
         let slot = self.next_slot();
         let key = keys::audit(class(), class().bucket(self.now), tenant, self.token, slot);
-        let record = self.audit_record(action.to_owned(), target);
         self.put(Family::History, key, &record)?;
+        // The change feed and the hash chain are also read by callers that may not see payloads.
+        record.detail = None;
         self.feed_audited(&record);
         self.audited.push(((tenant, slot), record));
         Ok(())
@@ -87,6 +108,7 @@ impl Context<'_> {
             request_id: self.caller.request_id.clone(),
             action,
             target,
+            detail: None,
         }
     }
 }

@@ -7,15 +7,19 @@
 //!
 //! Tests: `reference::control`, and `api::tests::{plans, providers}`.
 
+mod deleted;
 mod foreign;
 mod plans;
 mod providers;
+mod quota;
 mod registry;
+mod renaming;
 mod reports;
 mod resources;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use quota::room_for_schedule;
 pub use registry::Registry;
 
 use crate::apply::{Apply, NO_TENANT, Verdict, body};
@@ -33,7 +37,7 @@ use punctual_model::control::{ResourceKind, ResourceName, Signed};
 use punctual_store::Family;
 use punctual_store::keys::control as keys;
 
-fn schedule(tenant: &TenantId, id: &ScheduleId) -> ResourceName {
+pub(super) fn schedule(tenant: &TenantId, id: &ScheduleId) -> ResourceName {
     ResourceName::new(ResourceKind::Schedule, format_args!("{tenant}/{id}"))
 }
 

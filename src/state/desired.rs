@@ -13,6 +13,7 @@ pub mod plan;
 pub mod rules;
 mod scope;
 pub mod steps;
+pub mod verdict;
 
 #[cfg(test)]
 mod tests;

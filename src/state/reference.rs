@@ -27,6 +27,7 @@ mod records;
 mod replays;
 mod retiming;
 mod retries;
+mod reviews;
 mod schedules;
 mod tenant_deletion;
 mod tests;
@@ -421,6 +422,7 @@ impl Model {
         key.extend(self.token.to_be_bytes());
         key.extend(slot.to_be_bytes());
         let record = AuditRecord {
+            detail: None,
             at: self.now,
             actor: self.caller.actor.clone(),
             reason: self.caller.reason.clone(),

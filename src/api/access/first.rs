@@ -96,6 +96,8 @@ impl Api {
             tenants: None,
             queues: None,
             sees_payloads: true,
+            collections: Vec::new(),
+            providers: Vec::new(),
             parent: None,
             expires_at: None,
         };

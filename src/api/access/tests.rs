@@ -77,6 +77,8 @@ impl Node {
             tenants: None,
             queues: None,
             sees_payloads: true,
+            collections: Vec::new(),
+            providers: Vec::new(),
             parent: None,
             expires_at: None,
         };

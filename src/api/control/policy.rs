@@ -73,6 +73,7 @@ fn scope(issues: &mut Issues, at: &At<'_>, wire: wire::PolicyScope) -> PolicySco
         providers: globs(issues, &at.key("providers"), wire.providers),
         labels: labels(issues, &at.key("labels"), wire.labels),
         actions: list(issues, &at.key("actions"), wire.actions),
+        operations: Vec::new(),
     }
 }
 
@@ -113,6 +114,7 @@ fn typed_rules(
         allowed_commands: globs(issues, &at.key("allowed_commands"), wire.allowed_commands),
         denied_commands: globs(issues, &at.key("denied_commands"), wire.denied_commands),
         windows,
+        waves: None,
         max_in_flight: caps(
             issues,
             &at.key("max_in_flight"),

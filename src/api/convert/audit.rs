@@ -152,6 +152,7 @@ mod tests {
             ("settings.put", "cluster", "settings", None, "cluster"),
         ] {
             let record = AuditRecord {
+                detail: None,
                 at: Timestamp::EPOCH,
                 actor: Actor::Anonymous,
                 reason: None,

@@ -169,6 +169,8 @@ pub(crate) async fn start_session(
         tenants: grant.tenants,
         queues: grant.queues,
         sees_payloads: grant.payloads,
+        collections: Vec::new(),
+        providers: Vec::new(),
         parent: Some(name.clone()),
         expires_at: Some(now.plus(lifetime.into())),
     };

@@ -139,6 +139,8 @@ fn asked(issues: &mut Issues, body: wire::CreateToken, now: Timestamp) -> TokenS
         tenants,
         queues,
         sees_payloads: body.payloads.unwrap_or(false),
+        collections: Vec::new(),
+        providers: Vec::new(),
         parent: None,
         expires_at: life.map(|life| now.plus(life)),
     }

@@ -58,6 +58,8 @@ pub enum PlanReview {
     /// The base of this resource has moved.
     Stale(ResourceName),
     Evaluate(Evaluation),
+    /// This person lifts the rejection.
+    Reopen(String),
 }
 
 /// Carries out the next changes of a plan, all of one part. It ends in front of the first that is refused.

@@ -130,6 +130,7 @@ fn what_pruning_leaves_begins_at_an_anchor() {
 #[test]
 fn the_hash_is_the_documented_one() {
     let record = AuditRecord {
+        detail: None,
         at: Timestamp::from_millis(5),
         actor: Actor::Anonymous,
         reason: Some("why".into()),

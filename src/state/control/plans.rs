@@ -3,7 +3,7 @@
 use super::{Registry, signed};
 use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
-use crate::desired::gate;
+use crate::desired::{gate, verdict};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::fault::Fault;
@@ -49,11 +49,18 @@ fn forget(context: &mut Context<'_>, plan: &ChangePlan) {
     }
 }
 
-/// The oldest plan goes; one that people have approved or begun goes last.
+/// The oldest plan goes; one that people have approved, begun or rejected goes last. Rejections never expire, so they may
+/// take only half of the places.
 fn make_room(context: &mut Context<'_>) -> Result<(), Fault> {
     let (plans, now) = (Registry(&context.txn).plans()?, context.now);
-    let is_wanted = |plan: &&ChangePlan| {
-        gate::closed(plan, now).is_none() && (plan.applied > 0 || !plan.approvals.is_empty())
+    let rejected = plans.iter().rev().filter(|plan| plan.rejected.is_some());
+    let protected = rejected.take(limits::PLANS.longest() / 2).last();
+    let protected = protected.filter(|_| context.state.cluster.level() >= 3);
+    let is_wanted = |plan: &&ChangePlan| match plan.rejected {
+        Some(_) => protected.is_some_and(|oldest| plan.revision >= oldest.revision),
+        None => {
+            gate::closed(plan, now).is_none() && (plan.applied > 0 || !plan.approvals.is_empty())
+        }
     };
     if plans.len() >= limits::PLANS.longest()
         && let Some(oldest) = plans.iter().min_by_key(is_wanted)
@@ -69,6 +76,32 @@ fn unless_denied(evaluation: &Evaluation, action: &'static str) -> &'static str 
         true => "plan.deny",
         false => action,
     }
+}
+
+/// Records which policies, versions and rules allowed or blocked a plan.
+fn audit_verdict(context: &mut Context<'_>, plan: &ChangePlan) -> Result<(), Fault> {
+    let text = verdict::describe(&plan.evaluation).filter(|_| context.state.cluster.level() >= 3);
+    let record = ("plan.verdict", plan.frozen.hash.clone());
+    text.map_or(Ok(()), |text| {
+        context.audit_note(NO_TENANT, record, text, None)
+    })
+}
+
+/// Lifts the rejection of a plan. A person's rejection has discarded its approvals.
+fn reopen(context: &mut Context<'_>, hash: &str, by: &str) -> Verdict {
+    let found = Registry(&context.txn).plan(hash)?;
+    let Some(mut plan) = found.filter(|plan| plan.frozen.hash == hash) else {
+        return Err(ControlRefusal::PlanNotFound.into());
+    };
+    if let Err(refusal) = gate::may_reopen(&plan, by, context.caller.actor.as_str()) {
+        return Err(refusal.into());
+    }
+    let is_stopped = gate::is_stopped(&plan);
+    if plan.rejected.take().is_some() {
+        plan.approvals.retain(|_| is_stopped);
+        store(context, &plan, "plan.reopen")?;
+    }
+    Ok(Outcome::Done)
 }
 
 impl Apply for PutPlan {
@@ -119,8 +152,16 @@ impl Apply for PutPlan {
                 // An approval is spent by the first change that it lets through.
                 let is_unspent =
                     former.applied == 0 && former.rejected.is_none() && now < former.expires_at;
-                if former.frozen.hash == self.frozen.hash && is_unspent {
-                    (plan.author, plan.approvals) = (former.author, former.approvals);
+                // Its author and a rejection stay until it has been applied.
+                let stands = context.state.cluster.level() >= 3
+                    && former.applied < former.frozen.change_count();
+                if former.frozen.hash == self.frozen.hash && (is_unspent || stands) {
+                    (plan.author, plan.rejected) = (former.author, former.rejected);
+                    plan.approvals = if is_unspent {
+                        former.approvals
+                    } else {
+                        Vec::new()
+                    };
                     plan.source_ref = plan.source_ref.or(former.source_ref);
                 }
             }
@@ -130,6 +171,7 @@ impl Apply for PutPlan {
             &plan,
             unless_denied(&self.evaluation, "plan.create"),
         )?;
+        audit_verdict(context, &plan)?;
         Ok(Outcome::Processed {
             done: plan.parts_stored,
         })
@@ -178,6 +220,9 @@ impl Apply for ReviewPlan {
     fn reads(&self, _: &mut Rows<'_>) {}
 
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        if let PlanReview::Reopen(by) = &self.review {
+            return reopen(context, &self.hash, by);
+        }
         let mut plan = match open(context, &self.hash)? {
             Ok(plan) => plan,
             Err(refusal) => return Err(refusal.into()),
@@ -201,6 +246,7 @@ impl Apply for ReviewPlan {
                 plan.rejected = Some(signed(context));
                 "plan.reject"
             }
+            PlanReview::Reopen(_) => return Ok(Outcome::Done),
             PlanReview::Stale(name) => {
                 plan.stale = Some(name.clone());
                 "plan.stale"
@@ -214,6 +260,9 @@ impl Apply for ReviewPlan {
             }
         };
         store(context, &plan, action)?;
+        if matches!(self.review, PlanReview::Evaluate(_)) {
+            audit_verdict(context, &plan)?;
+        }
         Ok(Outcome::Done)
     }
 }

@@ -65,8 +65,9 @@ impl Registry<'_> {
         state: &Resident,
         change: &PlannedChange,
     ) -> Result<Option<String>, Fault> {
+        let own = change.renamed_from.as_ref().unwrap_or(&change.name);
         let row = match change.base {
-            ChangeBase::Managed(_) => self.reconciliation(&change.name)?,
+            ChangeBase::Managed(_) => self.reconciliation(own)?,
             _ => None,
         };
         let (before, after) = (change.before.as_ref(), change.after.as_ref());
@@ -74,7 +75,7 @@ impl Registry<'_> {
             && let Some(other) = self
                 .external(after)?
                 .and_then(|entry| entry.resource)
-                .filter(|other| *other != change.name)
+                .filter(|other| other != own)
         {
             return Ok(Some(format!(
                 "its external_name belongs to {other}; choose another"
@@ -89,6 +90,9 @@ impl Registry<'_> {
             _ if row.as_ref().is_some_and(|row| row.source.is_some()) => {
                 "it is being moved; wait for that, or undo the move"
             }
+            _ if *own != change.name && !row.as_ref().is_some_and(is_in_sync) => {
+                "only a schedule that is in sync can be renamed; repair it under its old name first"
+            }
             _ if change.action == ChangeAction::Release
                 && row
                     .as_ref()
@@ -98,11 +102,7 @@ impl Registry<'_> {
             }
             Some((before, after)) if before.provider != after.provider => {
                 let runs = match row.filter(|_| before.foreign.is_some()) {
-                    Some(row) => {
-                        row.operation.ended == Some(StepStatus::Succeeded)
-                            && row.drift.is_none()
-                            && row.quarantine.is_none()
-                    }
+                    Some(row) => is_in_sync(&row),
                     None => self
                         .status(state, &change.name)?
                         .is_some_and(|status| status.state == ScheduleState::Active),
@@ -119,7 +119,7 @@ impl Registry<'_> {
             Some((before, after)) if name(before) != name(after) => {
                 "external_name cannot change; prune the schedule, and create another"
             }
-            _ if change.version == 0
+            _ if (change.version == 0 || *own != change.name)
                 && after.and_then(name).is_some()
                 && self.status(state, &change.name)?.is_some() =>
             {
@@ -130,7 +130,7 @@ impl Registry<'_> {
         Ok(Some(why.to_owned()))
     }
 
-    fn status(
+    pub(super) fn status(
         self,
         state: &Resident,
         name: &ResourceName,
@@ -143,6 +143,12 @@ impl Registry<'_> {
         });
         key.map_or(Ok(None), |key| read(self.0, Family::Live, &key))
     }
+}
+
+fn is_in_sync(row: &Reconciliation) -> bool {
+    row.operation.ended == Some(StepStatus::Succeeded)
+        && row.drift.is_none()
+        && row.quarantine.is_none()
 }
 
 fn scans(provider: &str) -> Option<(TenantId, ScheduleId)> {

@@ -92,7 +92,12 @@ impl Registry<'_> {
         self.names(&range, keys::HOLD_PREFIX_LEN, max)
     }
 
-    fn names(self, range: &KeyRange, from: usize, max: usize) -> Result<Vec<ResourceName>, Fault> {
+    pub(super) fn names(
+        self,
+        range: &KeyRange,
+        from: usize,
+        max: usize,
+    ) -> Result<Vec<ResourceName>, Fault> {
         self.scan(range, max, |key, _| {
             keys::name_in(key, from).ok_or_else(|| Fault::corrupt("the key of a resource"))
         })
@@ -166,7 +171,11 @@ impl Registry<'_> {
         changes: &[PlannedChange],
     ) -> Result<Option<ResourceName>, Fault> {
         for change in changes {
-            if self.base(state, &change.name)? != change.base {
+            let name = change.renamed_from.as_ref().unwrap_or(&change.name);
+            if self.base(state, name)? != change.base {
+                return Ok(Some(name.clone()));
+            }
+            if *name != change.name && self.base(state, &change.name)? != ChangeBase::Absent {
                 return Ok(Some(change.name.clone()));
             }
         }

@@ -137,7 +137,7 @@ impl Apply for ReportStep {
         let mut flights: CallsInFlight = context
             .get(Family::Live, &[keys::FLIGHTS])?
             .unwrap_or_default();
-        let mut machine = Machine::new(&mut row, context.now, context.token);
+        let mut machine = foreign::machine(context, &mut row);
         let clock = context.state.cluster.corrections.shown(context.now);
         let mut next = Next::Done;
         if is_own(machine.row) {
@@ -152,7 +152,7 @@ impl Apply for ReportStep {
                 flights: &mut flights,
             });
         } else {
-            machine.repair();
+            machine.repair(None);
         }
         if next == Next::Native {
             next = native(context, &mut machine, self.aid.resume.as_ref(), clock)?;

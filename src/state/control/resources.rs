@@ -1,7 +1,7 @@
 //! What changes managed resources: the steps of plans, and the end of holds.
 
 use super::registry::earlier;
-use super::{Registry, foreign, plans, providers, signed};
+use super::{Registry, deleted, foreign, plans, providers, quota, renaming, signed};
 use crate::apply::{Apply, NO_TENANT, Verdict, body};
 use crate::context::Context;
 use crate::desired::{gate, rules};
@@ -74,7 +74,8 @@ fn carry_out(
     change: &PlannedChange,
     item: &PlanItem,
 ) -> Result<Result<bool, Refusal>, Fault> {
-    let former = Registry(&context.txn).resource(&change.name)?;
+    let name = change.renamed_from.as_ref().unwrap_or(&change.name);
+    let former = Registry(&context.txn).resource(name)?;
     if former.is_none()
         && let Err(refusal) = may_manage(context.state, state, &change.name)
     {
@@ -96,8 +97,12 @@ fn carry_out(
     {
         return forget(context, state, row, "resource.release").map(|()| Ok(true));
     }
+    if let Some(from) = &change.renamed_from {
+        renaming::rename(context, from, &change.name)?;
+    }
+    let name = change.name.clone();
     let former = match former {
-        Some(row) => keep(context, row)?,
+        Some(row) => keep(context, ResourceSpec { name, ..row })?,
         None => enrol(context, state, plan, &change.name),
     };
     let row = ResourceSpec {
@@ -180,6 +185,9 @@ fn refusal_of_providers(
         }
         _ => registry.obstacle(context.state, change)?,
     };
+    if why.is_none() && change.version == 0 && change.is_foreign() {
+        return Ok(quota::room_for_schedule(context, &change.name)?.err());
+    }
     Ok(why.map(|why| ControlRefusal::Busy(why).into()))
 }
 
@@ -247,6 +255,7 @@ pub(super) fn forget(
     row: &ResourceSpec,
     action: &str,
 ) -> Result<(), Fault> {
+    deleted::archive(context, state, row)?;
     let name = &row.name;
     let own = [keys::resource(name), keys::member(&row.collection, name)];
     let versions = earlier(row.version).map(|version| keys::version(name, version));

@@ -64,13 +64,18 @@ pub fn spec_hash(state: Option<&DesiredState>) -> String {
 }
 
 fn change_hash(change: &PlannedChange) -> String {
-    hash([
+    let texts = [
         change.name.to_string(),
         change.action.as_str().to_owned(),
         spec_hash(change.before.as_ref()),
         spec_hash(change.after.as_ref()),
         change.pinned.join(" "),
-    ])
+    ];
+    hash(
+        texts
+            .into_iter()
+            .chain(change.renamed_from.iter().map(ToString::to_string)),
+    )
 }
 
 /// Bytes of a stored change, at most.
@@ -90,7 +95,11 @@ pub fn size(change: &PlannedChange) -> usize {
             + text(&state.region)
             + names.map(|name| name.len() + 2).sum::<usize>()
     });
-    states.sum::<usize>() + change.name.name.len() + 80 * (1 + change.pinned.len())
+    let former = change
+        .renamed_from
+        .as_ref()
+        .map_or(0, |name| name.name.len());
+    states.sum::<usize>() + former + change.name.name.len() + 80 * (1 + change.pinned.len())
 }
 
 /// `changes` are in the order in which they are applied.

@@ -6,6 +6,7 @@
 use crate::desired::rules::{broken_rules, in_effect};
 use crate::desired::scope::{allows, covers};
 use punctual_base::time::Timestamp;
+use punctual_model::command::Actor;
 use punctual_model::command::control::ControlRefusal;
 use punctual_model::control::{
     Approvers, ChangePlan, ControlState, Evaluation, PlanStatus, PlannedChange, PolicyStatus,
@@ -57,6 +58,27 @@ pub fn may_approve(plan: &ChangePlan, by: &str) -> Result<(), ControlRefusal> {
         Err(ControlRefusal::OwnPlan)
     } else {
         Err(ControlRefusal::NoApprover)
+    }
+}
+
+/// Whether the cluster itself rejected the plan, because a wave failed.
+#[must_use]
+pub fn is_stopped(plan: &ChangePlan) -> bool {
+    plan.rejected
+        .as_ref()
+        .is_some_and(|it| it.by == Actor::Leader.as_str())
+}
+
+/// Whether `person`, calling as `actor`, may lift the rejection of a plan. Anyone may restart a plan that a wave stopped.
+///
+/// # Errors
+/// Somebody else rejected it, and `person` is its author or none of its approvers.
+pub fn may_reopen(plan: &ChangePlan, person: &str, actor: &str) -> Result<(), ControlRefusal> {
+    match &plan.rejected {
+        None => Ok(()),
+        Some(it) if it.by == person || it.by == actor || is_stopped(plan) => Ok(()),
+        Some(_) if person == plan.author.by => Err(ControlRefusal::OwnPlan),
+        Some(_) => may_approve(plan, person),
     }
 }
 

@@ -5,7 +5,7 @@
 //! 2. The order is that of dependency: tenants and providers, queues, calendars, schedules; then deletions, backwards; policies last, so
 //!    that a plan is judged by the policies that it found.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::desired::freeze::spec_hash;
 use punctual_base::ids::Revision;
@@ -69,8 +69,13 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
     let is_member =
         |row: &&ResourceSpec| row.collection == request.collection && row.held_until.is_none();
     let members = present.resources.values().filter(is_member);
+    let renames = renames(request, present);
+    let renamed: BTreeSet<_> = renames.values().map(|row| &row.name).collect();
     let missing = members.clone().filter(|row| {
-        !request.is_rollback && !request.is_partial && !request.wanted.contains_key(&row.name)
+        !request.is_rollback
+            && !request.is_partial
+            && !request.wanted.contains_key(&row.name)
+            && !renamed.contains(&row.name)
     });
     // An empty or half-rendered directory, or that of another collection, looks like this.
     let (count, of) = (
@@ -94,9 +99,10 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
             continue;
         }
         let observed = present.observed.get(name);
-        let change = match row {
-            Some(row) => of_managed(request, row, observed.map(|(_, spec)| spec), after)?,
-            None => after
+        let change = match (row, renames.get(name)) {
+            (Some(row), _) => of_managed(request, row, observed.map(|(_, spec)| spec), after)?,
+            (None, Some(old)) => Some(of_renamed(request, old, name, after)?),
+            (None, None) => after
                 .map(|after| of_unmanaged(request, name, observed, after))
                 .transpose()?,
         };
@@ -121,6 +127,54 @@ pub fn plan(request: &Request, present: &Present) -> Result<Planned, Objection> 
             (kind, Some(_)) => (0, kind as u8),
         });
     Ok(planned)
+}
+
+/// The resources that get a new name, by that name. A new manifest renames a resource of its collection and tenant that has
+/// no manifest any more, if both name the same job at a provider.
+fn renames<'a>(
+    request: &'a Request,
+    present: &'a Present,
+) -> BTreeMap<&'a ResourceName, &'a ResourceSpec> {
+    let job = |name: &'a ResourceName, state: &'a DesiredState| {
+        Some((
+            name.tenant(),
+            &state.provider,
+            &state.foreign.as_ref()?.external_name,
+        ))
+    };
+    let mut left: BTreeMap<_, _> = present
+        .resources
+        .values()
+        .filter(|row| row.collection == request.collection && row.held_until.is_none())
+        .filter(|row| !request.wanted.contains_key(&row.name))
+        .filter_map(|row| Some((job(&row.name, &row.desired)?, row)))
+        .collect();
+    request
+        .wanted
+        .iter()
+        .filter(|(name, _)| !present.resources.contains_key(name))
+        .filter_map(|(name, state)| Some((name, left.remove(&job(name, state.as_ref()?)?)?)))
+        .collect()
+}
+
+fn of_renamed(
+    request: &Request,
+    old: &ResourceSpec,
+    name: &ResourceName,
+    after: Option<&DesiredState>,
+) -> Result<PlannedChange, Objection> {
+    let edited = of_managed(request, old, None, after)?;
+    Ok(PlannedChange {
+        name: name.clone(),
+        action: ChangeAction::Update,
+        base: ChangeBase::Managed(old.revision),
+        version: old.version,
+        before: Some(old.desired.clone()),
+        after: after.cloned(),
+        pinned: edited.map_or_else(|| old.pinned.clone(), |change| change.pinned),
+        is_repair: false,
+        renamed_from: Some(old.name.clone()),
+    })
 }
 
 fn of_unmanaged(
@@ -195,5 +249,7 @@ fn of_managed(
         before: Some(before),
         after: after.cloned(),
         pinned,
+        is_repair: current == after,
+        renamed_from: None,
     }))
 }

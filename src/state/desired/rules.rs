@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::desired::document;
 use crate::desired::scope::{allows, covers, is_itself, selects};
+use crate::desired::{document, verdict};
 use punctual_base::limits;
 use punctual_base::time::{Millis, Timestamp, duration};
 use punctual_model::control::{
-    ChangeAction, ChangeWindow, ControlState, DesiredState, Evaluation, PlannedChange,
+    Approvers, ChangeAction, ChangeWindow, ControlState, DesiredState, Evaluation, PlannedChange,
     PolicyFinding, PolicyRules, PolicyStatus, PolicyVersion, ResourceKind, ResourceName,
-    ResourceSpec, RuleEffect,
+    ResourceSpec, RuleEffect, StepPurpose,
 };
 
 /// `max_percent` says nothing of fewer resources.
@@ -57,6 +57,16 @@ pub fn in_effect(versions: &[PolicyVersion], now: Timestamp) -> Option<&PolicyVe
 }
 
 pub fn evaluate(state: &ControlState, subject: Subject<'_>, times: &mut dyn Times) -> Evaluation {
+    evaluate_among(state, subject, &[], times)
+}
+
+/// As [`evaluate`]. The `recent` changes of other resources count towards the blast radius, and towards no other rule.
+pub fn evaluate_among(
+    state: &ControlState,
+    subject: Subject<'_>,
+    recent: &[PlannedChange],
+    times: &mut dyn Times,
+) -> Evaluation {
     let coming = state
         .policies
         .values()
@@ -76,6 +86,8 @@ pub fn evaluate(state: &ControlState, subject: Subject<'_>, times: &mut dyn Time
             Judge {
                 policy,
                 subject,
+                recent,
+                has_findings: false,
                 evaluation: &mut evaluation,
             }
             .plan(times);
@@ -87,6 +99,8 @@ pub fn evaluate(state: &ControlState, subject: Subject<'_>, times: &mut dyn Time
 struct Judge<'a> {
     policy: &'a PolicyVersion,
     subject: Subject<'a>,
+    recent: &'a [PlannedChange],
+    has_findings: bool,
     evaluation: &'a mut Evaluation,
 }
 
@@ -107,6 +121,7 @@ impl Judge<'_> {
             resource: resource.cloned(),
             detail,
         };
+        self.has_findings = true;
         let findings = &mut self.evaluation.findings;
         findings.insert(findings.partition_point(|other| *other < finding), finding);
         findings.truncate(limits::FINDINGS.longest());
@@ -134,12 +149,33 @@ impl Judge<'_> {
         {
             self.find(RuleEffect::Deny, ENGINE_ERROR, None, why);
         }
-        let Some(approvers) = &policy.rules.approvers else {
+        let is_covered = !changes.is_empty() || !policies.is_empty();
+        // Repairs over the blast radius wait for approval, also if the policy names no approvers.
+        let anyone = (is_over && are_repairs(&changes)).then(|| Approvers {
+            count: 1,
+            expires_after: Millis::days(1),
+            ..Approvers::default()
+        });
+        if let Some(approvers) = policy.rules.approvers.as_ref().or(anyone.as_ref()) {
+            self.approvers(approvers, is_covered, is_over);
+        }
+        if policy.status != PolicyStatus::Active {
             return;
-        };
+        }
+        if changes.iter().any(|change| change.reaches_provider()) {
+            let own = policy.rules.waves.map(|it| (it, policy.policy_id.clone()));
+            self.evaluation.waves = own.into_iter().chain(self.evaluation.waves.take()).min();
+        }
+        if is_covered && !self.has_findings {
+            self.evaluation.allowed_by.push(verdict::passed(policy));
+        }
+    }
+
+    fn approvers(&mut self, approvers: &Approvers, is_covered: bool, is_over: bool) {
+        let (policy, subject) = (self.policy, self.subject);
         let is_asked = match approvers.only_over_limits {
             true => is_over,
-            false => !changes.is_empty() || !policies.is_empty(),
+            false => is_covered,
         };
         if is_asked
             || subject
@@ -173,7 +209,10 @@ impl Judge<'_> {
             let is_selected = |state| selects(&self.policy.scope, collection, name, state);
             u64::from(name.kind != ResourceKind::Policy && state.is_some_and(is_selected))
         };
-        let changed: BTreeSet<_> = changes.iter().map(|change| &change.name).collect();
+        let changed: BTreeSet<_> = changes
+            .iter()
+            .map(|change| change.renamed_from.as_ref().unwrap_or(&change.name))
+            .collect();
         let others = members
             .iter()
             .filter(|row| row.held_until.is_none() && !changed.contains(&row.name));
@@ -200,7 +239,16 @@ impl Judge<'_> {
             self.find(RuleEffect::Deny, "max_resources", None, detail);
         }
         let count = |is: fn(&PlannedChange) -> bool| {
-            changes.iter().filter(|change| is(change)).count() as u64
+            let recent = self
+                .recent
+                .iter()
+                .filter(|change| covers(&self.policy.scope, self.subject.collection, change));
+            changes
+                .iter()
+                .copied()
+                .chain(recent)
+                .filter(|change| is(change))
+                .count() as u64
         };
         let percent = match before < PERCENT_FROM {
             true => 0,
@@ -208,6 +256,7 @@ impl Judge<'_> {
         };
         let effect = match &rules.approvers {
             Some(approvers) if approvers.only_over_limits => RuleEffect::Approval,
+            _ if are_repairs(changes) => RuleEffect::Approval,
             _ => RuleEffect::Deny,
         };
         let mut is_over = false;
@@ -268,6 +317,12 @@ impl Judge<'_> {
         *until = closes.or(opens).into_iter().chain(*until).min();
         Ok(())
     }
+}
+
+fn are_repairs(changes: &[&PlannedChange]) -> bool {
+    changes
+        .iter()
+        .all(|change| change.purpose() == StepPurpose::Repair)
 }
 
 const fn is_of_member(change: &PlannedChange) -> bool {

@@ -54,6 +54,7 @@ pub(crate) fn selects(
 pub(crate) fn covers(scope: &PolicyScope, collection: &str, change: &PlannedChange) -> bool {
     let mut states = change.before.iter().chain(&change.after);
     (scope.actions.is_empty() || scope.actions.contains(&change.action))
+        && (scope.operations.is_empty() || scope.operations.contains(&change.purpose()))
         && states.any(|state| selects(scope, collection, &change.name, state))
 }
 

@@ -8,12 +8,16 @@
 
 mod attempt;
 mod caps;
+mod evidence;
+mod repairs;
 mod sending;
 #[cfg(test)]
 mod tests;
 
 pub use attempt::{Attempt, Next, cut_after};
 pub use caps::DIMENSIONS;
+pub use evidence::Evidence;
+pub use repairs::{AUTOMATIC, is_held};
 
 use crate::desired::{drift, gate};
 use punctual_base::limits;
@@ -45,14 +49,20 @@ pub struct Machine<'a> {
     pub now: Timestamp,
     /// Grows with the log.
     pub token: u64,
-    /// Action and text of audit records. Never quotes a definition or a provider.
-    pub evidence: Vec<(&'static str, String)>,
+    /// Feature level of the cluster.
+    pub level: u16,
+    /// Audit records, each with its action.
+    pub evidence: Vec<(&'static str, Evidence)>,
 }
 
-/// Enough of it for the gate.
-fn brief(mut evaluation: Evaluation) -> Evaluation {
+/// Enough of it for the gate and, from feature level 3 on, for the audit log.
+fn brief(mut evaluation: Evaluation, level: u16) -> Evaluation {
     evaluation.findings.retain(|finding| !finding.is_shadow);
-    evaluation.findings.dedup_by_key(|finding| finding.effect);
+    evaluation.findings.dedup_by(|one, other| {
+        one.effect == other.effect
+            && (level < 3 || (one.policy == other.policy && one.rule == other.rule))
+    });
+    evaluation.waves = None;
     evaluation
 }
 
@@ -69,12 +79,12 @@ fn as_plan(operation: &ResourceOperation) -> ChangePlan {
     }
 }
 
-/// Approvals do not expire while an operation waits for a provider, and what was there before needs none.
+/// Approvals do not expire while an operation waits for a provider, and an undo needs none.
 #[must_use]
 pub fn approvals_missing(operation: &ResourceOperation) -> u32 {
-    if operation.prior_version == operation.resource_version
-        || operation.purpose == StepPurpose::Undo
-    {
+    let goes_back = operation.prior_version == operation.resource_version
+        || operation.purpose == StepPurpose::Undo;
+    if goes_back && operation.repair_at.is_none() {
         return 0;
     }
     let plan = as_plan(operation);
@@ -92,18 +102,9 @@ impl<'a> Machine<'a> {
             row,
             now,
             token,
+            level: punctual_base::record::LEVEL,
             evidence: Vec::new(),
         }
-    }
-
-    fn note(&mut self, action: &'static str, text: &str) {
-        let operation = &self.row.operation;
-        let step = self.row.step().map_or("ended", StepKind::as_str);
-        let text = format!(
-            "{text}; operation {}, version {}, {step}, attempt {}",
-            operation.number, operation.resource_version, operation.attempt
-        );
-        self.evidence.push((action, text));
     }
 
     /// Replaces the operation by one that leads to `spec`, which `plan` has just written.
@@ -117,6 +118,8 @@ impl<'a> Machine<'a> {
         if self.row.operation.number > 0 && self.row.step().is_some() {
             self.note("step.superseded", "a newer version takes its place");
         }
+        self.end_unapproved_takeover();
+        self.archive();
         let row = &mut *self.row;
         let (purpose, steps, pause): (_, &[StepKind], _) =
             if row.site.desired.provider != spec.desired.provider {
@@ -143,7 +146,7 @@ impl<'a> Machine<'a> {
         row.operation = ResourceOperation {
             resource_version: spec.version,
             action,
-            evaluation: brief(plan.evaluation.clone()),
+            evaluation: brief(plan.evaluation.clone(), self.level),
             author: plan.author.by.clone(),
             approvals: plan.approvals.clone(),
             pause,
@@ -227,6 +230,9 @@ impl<'a> Machine<'a> {
     /// Turns a move round, as a new version. No call is unresolved.
     pub fn undo(&mut self, why: &str) {
         self.note("move.undo", why);
+        self.end_unapproved_takeover();
+        self.archive();
+        self.row.operation.repair_at = None;
         let row = &mut *self.row;
         // Also by a call that is still on its way.
         let is_on = row.site.fenced > 0
@@ -296,32 +302,10 @@ impl<'a> Machine<'a> {
             }
             DriftClass::Automatic => {
                 self.row.repairs.push(self.now);
-                self.begin(StepPurpose::Repair, &[Put]);
+                self.begin_repair(AUTOMATIC);
             }
             DriftClass::Quarantine => self.quarantine(QuarantineCause::Drift),
             DriftClass::Approval | DriftClass::Ignore => {}
-        }
-    }
-
-    /// Repairs drift, or gives the present step a fresh start.
-    pub fn repair(&mut self) {
-        if self.row.quarantine.take() == Some(QuarantineCause::Conflict) {
-            self.row.subject_mut().takes_over = true;
-        }
-        self.row.repairs.clear();
-        let ResourceOperation {
-            ended,
-            step,
-            due_at,
-            sent_at,
-            ..
-        } = self.row.operation;
-        match ended {
-            None | Some(StepStatus::Failed) => {
-                self.enter(step);
-                (self.row.operation.due_at, self.row.operation.sent_at) = (due_at, sent_at);
-            }
-            Some(_) => self.begin(StepPurpose::Repair, &[Put]),
         }
     }
 
@@ -332,12 +316,12 @@ impl<'a> Machine<'a> {
         let unfit = |why: &str| Err(ControlRefusal::Busy(why.to_owned()));
         match command.action {
             ResourceAction::Reconcile => {}
-            ResourceAction::Repair => self.repair(),
+            ResourceAction::Repair => self.repair(Some(&command.by)),
             ResourceAction::Pause => row.paused_until = Some(command.until),
             ResourceAction::Resume => row.paused_until = None,
             ResourceAction::Approve if approvals_missing(&row.operation) == 0 => {
                 return unfit(
-                    "no operation of it waits for approval; drift is approved with repair",
+                    "the resource has no operation that waits for approval; to repair drift, run `punctual drift fix`",
                 );
             }
             ResourceAction::Approve => {

@@ -166,6 +166,8 @@ fn a_tenant_leaves_tokens_for_others() {
             tenants: Some(vec![tenant.to_owned()]),
             queues: None,
             sees_payloads: false,
+            collections: Vec::new(),
+            providers: Vec::new(),
             parent,
             expires_at: None,
         }

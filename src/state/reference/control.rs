@@ -21,6 +21,8 @@ pub(super) struct Control {
     pub(super) state: Option<ControlState>,
     /// Every version, oldest first.
     pub(super) resources: BTreeMap<ResourceName, Vec<ResourceSpec>>,
+    /// The versions of each deleted resource, in the order of deletion.
+    deleted: Vec<Vec<ResourceSpec>>,
     pub(super) plans: BTreeMap<String, (ChangePlan, Vec<PlanPart>)>,
 }
 
@@ -45,6 +47,7 @@ impl Control {
                 &[b"X"],
                 bytes(&ControlState {
                     resource_count: self.resources.len() as u64,
+                    deleted_count: self.deleted.len() as u64,
                     ..state
                 }),
             );
@@ -67,6 +70,15 @@ impl Control {
             }
             for old in earlier.iter().rev().take(19) {
                 put(&[b"V", &name, &[0], &old.version.to_be_bytes()], bytes(old));
+            }
+        }
+        for (number, versions) in (0_u64..).zip(&self.deleted) {
+            let name = &versions[0].name;
+            let name = [&[name.kind as u8], name.name.as_bytes()].concat();
+            put(&[b"V\xff", &number.to_be_bytes(), &name], Vec::new());
+            for old in versions.iter().rev().take(20) {
+                let [number, version] = [number, old.version].map(|n| (u64::MAX - n).to_be_bytes());
+                put(&[b"V\xfe", &name, &[0], &number, &version], bytes(old));
             }
         }
         for (hash, (plan, parts)) in &self.plans {
@@ -105,7 +117,7 @@ fn refuse(holds: bool, status: PlanStatus) -> Result<(), ControlRefusal> {
     }
 }
 
-fn is_approver(plan: &ChangePlan, approvers: &Approvers, by: &String) -> bool {
+pub(super) fn is_approver(plan: &ChangePlan, approvers: &Approvers, by: &String) -> bool {
     approvers.group.contains(by) && (*by != plan.author.by || approvers.allow_author)
 }
 
@@ -176,12 +188,22 @@ impl Model {
         } else if old.applied > 0 && self.unmoved(&parts[0].changes).is_err() {
             return Err(Refusal::Superseded);
         }
-        let kept = Some(old)
-            .filter(|old| old.applied == 0 && old.rejected.is_none() && old.expires_at > self.now);
-        let kept = kept.unwrap_or(ChangePlan {
-            author: self.signed(&command.author),
-            ..ChangePlan::default()
-        });
+        let is_unfinished =
+            self.cluster.level() >= 3 && old.applied < old.frozen.parts.iter().sum();
+        let kept = if old.applied == 0 && old.rejected.is_none() && old.expires_at > self.now {
+            old
+        } else if is_unfinished {
+            ChangePlan {
+                applied: 0,
+                approvals: Vec::new(),
+                ..old
+            }
+        } else {
+            ChangePlan {
+                author: self.signed(&command.author),
+                ..ChangePlan::default()
+            }
+        };
         let done = parts.len() as u32;
         let plan = ChangePlan {
             frozen: command.frozen.clone(),
@@ -203,6 +225,7 @@ impl Model {
             hash.clone(),
         );
         self.control.plans.insert(hash.clone(), (plan, parts));
+        self.audit_verdict(hash, &command.evaluation);
         Ok(Outcome::Processed { done })
     }
 
@@ -251,13 +274,16 @@ impl Model {
         ))
     }
 
-    fn keep_plan(&mut self, plan: ChangePlan, action: &str) {
+    pub(super) fn keep_plan(&mut self, plan: ChangePlan, action: &str) {
         let hash = plan.frozen.hash.clone();
         self.control.plans.get_mut(&hash).expect("a plan").0 = plan;
         self.audit(0, action, hash);
     }
 
     fn review_plan(&mut self, command: &ReviewPlan) -> Answer {
+        if let PlanReview::Reopen(by) = &command.review {
+            return self.reopen_plan(&command.hash, by);
+        }
         let (mut plan, _) = self.open_plan(&command.hash)?;
         let action;
         match command.review.clone() {
@@ -283,6 +309,7 @@ impl Model {
                 (plan.rejected, action) =
                     (Some(self.signed(self.caller.actor.as_str())), "plan.reject")
             }
+            PlanReview::Reopen(_) => return Ok(Outcome::Done),
             PlanReview::Stale(name) => (plan.stale, action) = (Some(name), "plan.stale"),
             PlanReview::Evaluate(evaluation) => {
                 self.still_holds(&evaluation)?;
@@ -295,6 +322,9 @@ impl Model {
             }
         }
         self.keep_plan(plan, action);
+        if let PlanReview::Evaluate(evaluation) = &command.review {
+            self.audit_verdict(&command.hash, evaluation);
+        }
         Ok(Outcome::Done)
     }
 
@@ -469,7 +499,10 @@ impl Model {
     }
 
     fn forget_resource(&mut self, name: &ResourceName, action: &str) {
-        self.control.resources.remove(name);
+        let versions = self.control.resources.remove(name);
+        self.control
+            .deleted
+            .extend(versions.filter(|_| self.cluster.level() >= 3));
         if name.kind == ResourceKind::Policy {
             let state = self.control.state.get_or_insert_default();
             state.policies.remove(&name.name);

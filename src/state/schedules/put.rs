@@ -56,6 +56,10 @@ impl Apply for PutSchedule {
             return Err(Refusal::Superseded.into());
         }
         room_for(context, tenant, self, present.is_none())?;
+        if present.is_none() {
+            let name = crate::control::schedule(&self.tenant, &self.id);
+            crate::control::room_for_schedule(context, &name)??;
+        }
         match present {
             None => create(context, tenant, self),
             Some((schedule, status)) => replace(context, self, &schedule, status, &kept),

@@ -64,6 +64,19 @@ impl Check<'_> {
             }
             keys::MEMBER => is_entry(key.iter().take_while(|byte| **byte != 0).count() + 1),
             keys::HOLD => is_entry(keys::HOLD_PREFIX_LEN),
+            keys::VERSION if key.get(1) == Some(&keys::DELETION) => {
+                let name = keys::name_in(key, keys::DELETION_PREFIX_LEN).unwrap_or_default();
+                Ok(!registry.archived(&name, 1)?.is_empty())
+            }
+            keys::VERSION if key.get(1) == Some(&keys::ARCHIVED) => {
+                let old: ResourceSpec = value::decode(bytes)?;
+                let number = key
+                    .strip_prefix(keys::archives(&old.name).as_slice())
+                    .and_then(<[u8]>::first_chunk);
+                let entry =
+                    number.map(|bytes| keys::deletion(!u64::from_be_bytes(*bytes), &old.name));
+                Ok(entry.is_some() && are_there(&mut entry.into_iter())?)
+            }
             keys::VERSION => {
                 let old: ResourceSpec = value::decode(bytes)?;
                 Ok(registry

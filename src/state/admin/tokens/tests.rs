@@ -23,6 +23,8 @@ fn spec(secret: u8) -> TokenSpec {
         tenants: None,
         queues: None,
         sees_payloads: false,
+        collections: Vec::new(),
+        providers: Vec::new(),
         parent: None,
         expires_at: None,
     }

@@ -1,6 +1,5 @@
 //! The gates in front of a call, and the record that it may have been made.
 
-use super::attempt::digest;
 use super::{Attempt, Machine, Next, approvals_missing, brief, caps};
 use crate::desired::freeze::hash;
 use crate::desired::gate;
@@ -23,20 +22,8 @@ impl Machine<'_> {
             else {
                 return Some(self.block(BlockedBy::PolicyRecheck, None));
             };
-            let fresh = brief(fresh.clone());
-            let verdict = fresh.findings.first().map_or("allow".to_owned(), |found| {
-                format!(
-                    "{} by rule {} of {}",
-                    found.effect.as_str(),
-                    found.rule,
-                    found.policy
-                )
-            });
-            self.note(
-                "step.evaluate",
-                &format!("policy version {}: {verdict}", fresh.policy_version),
-            );
-            self.row.operation.evaluation = fresh;
+            self.row.operation.evaluation = brief(fresh.clone(), self.level);
+            self.note_evaluation();
         }
         let operation = &self.row.operation;
         // No policy keeps a schedule from going back to where it ran.
@@ -45,7 +32,14 @@ impl Machine<'_> {
         };
         let all = [
             (says(RuleEffect::Deny), BlockedBy::PolicyRecheck, None),
-            (approvals_missing(operation) > 0, BlockedBy::Approval, None),
+            // An approval or a plan restarts a held repair at once, so it need not poll its provider.
+            (
+                approvals_missing(operation) > 0,
+                BlockedBy::Approval,
+                operation
+                    .repair_at
+                    .map(|_| attempt.provider.settings.scan_every),
+            ),
             // A window that closes just after the cut would leave both sides disabled.
             (
                 says(RuleEffect::Wait) && step != StepKind::EnableTarget,
@@ -102,12 +96,6 @@ impl Machine<'_> {
             &format!("{version} {fence}"),
         ]);
         let token: String = request_hash.chars().take(32).collect();
-        let text = format!(
-            "to {}, token {token}, fence {fence}, policy version {}, before {}",
-            site.desired.provider,
-            operation.evaluation.policy_version,
-            digest(job)
-        );
         self.row.may_have_applied = Some(SentMutation {
             job: self
                 .goal(step)
@@ -115,7 +103,7 @@ impl Machine<'_> {
             version,
             fence,
             fenced_before: site.fenced,
-            token,
+            token: token.clone(),
             lease: attempt.lease,
             at: self.now,
             settled_at,
@@ -128,7 +116,7 @@ impl Machine<'_> {
         operation.token_at.get_or_insert(self.now);
         operation.attempt += 1;
         attempt.provider.sent_total += 1;
-        self.note("step.sending", &text);
+        self.note_sending(step, &token, job);
         Next::Send
     }
 }

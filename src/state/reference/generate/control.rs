@@ -99,6 +99,11 @@ fn command(model: &Model, dice: &mut Dice) -> Command {
                 PlanReview::Stale(ResourceName::default()),
             ])
             .clone(),
+        (5..=12, Err(ControlRefusal::Status(PlanStatus::Rejected)))
+            if model.cluster.level() >= 3 =>
+        {
+            PlanReview::Reopen(dice.word(PEOPLE).into())
+        }
         (5..=7, _) => PlanReview::Approve(dice.word(PEOPLE).into()),
         (8, _) | (_, Err(ControlRefusal::Status(PlanStatus::Draft))) => {
             let from = dice.below(NAMES.len());
@@ -172,6 +177,7 @@ fn evaluation(model: &Model, dice: &mut Dice) -> Evaluation {
             .then(|| ("p".into(), approvers))
             .into_iter()
             .collect(),
+        ..Evaluation::default()
     }
 }
 

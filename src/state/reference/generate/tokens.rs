@@ -40,6 +40,8 @@ pub(super) fn command(model: &Model, dice: &mut Dice) -> AdminCommand {
                 tenants: dice.maybe(|_| vec!["a*".to_owned()]),
                 queues: dice.maybe(|_| vec!["q1".to_owned()]),
                 sees_payloads: dice.once_in(2),
+                collections: Vec::new(),
+                providers: Vec::new(),
                 parent: token.as_str().starts_with("ops.").then(ops),
                 expires_at: dice.once_in(3).then(|| later(dice)),
             };

@@ -1,0 +1,69 @@
+//! Counts a tenant's schedules at providers towards its `schedules_max`.
+//!
+//! Invariant: a schedule that is being moved exists on two sides, and counts once.
+
+use super::Registry;
+use crate::context::Context;
+use crate::quotas::within;
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_model::command::outcome::{Quota, Refusal};
+use punctual_model::control::{ResourceKind, ResourceName};
+use punctual_store::KeyRange;
+use punctual_store::keys::control as keys;
+
+impl Registry<'_> {
+    /// The tenant's schedules that are at a provider, or were moved from one.
+    fn reconciled(self, tenant: &str) -> Result<Vec<ResourceName>, Fault> {
+        let all = ResourceName::new(ResourceKind::Schedule, format_args!("{tenant}/"));
+        self.names(
+            &KeyRange::prefix(&keys::reconciliation(&all)),
+            1,
+            usize::MAX,
+        )
+    }
+
+    /// The number of the tenant's schedules, in this scheduler and at providers.
+    pub fn schedule_count(self, state: &Resident, tenant: &str) -> Result<u64, Fault> {
+        let mut count = native_count(state, tenant);
+        for name in self.reconciled(tenant)? {
+            count += u64::from(self.status(state, &name)?.is_none());
+        }
+        Ok(count)
+    }
+}
+
+fn native_count(state: &Resident, tenant: &str) -> u64 {
+    let usage = state
+        .tenant_numbers
+        .get(tenant)
+        .and_then(|no| state.usage.get(no));
+    usage.map_or(0, |usage| usage.schedules)
+}
+
+/// Whether the tenant of `name` may create that schedule.
+pub(crate) fn room_for_schedule(
+    context: &Context<'_>,
+    name: &ResourceName,
+) -> Result<Result<(), Refusal>, Fault> {
+    let (state, registry) = (&*context.state, Registry(&context.txn));
+    let tenant = name.tenant().unwrap_or_default();
+    let row = state
+        .tenant_numbers
+        .get(tenant)
+        .and_then(|no| state.tenants.get(no));
+    let limit = row.and_then(|row| row.spec.schedules_max);
+    let Some(limit) = limit.filter(|_| state.cluster.level() >= 3) else {
+        return Ok(Ok(()));
+    };
+    // The exact count reads a row for each schedule, so it is made only near the limit.
+    let names = registry.reconciled(tenant)?;
+    if names.contains(name) || native_count(state, tenant) + (names.len() as u64) < limit {
+        return Ok(Ok(()));
+    }
+    Ok(within(
+        Quota::Schedules,
+        limit,
+        registry.schedule_count(state, tenant)?,
+    ))
+}
