@@ -14,6 +14,7 @@
 mod providers {
     mod crontab;
     mod faults;
+    mod gate;
     mod health;
     mod isolation;
     mod kit;

@@ -309,8 +309,20 @@ pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
         );
         return Err(Error::new(Code::Forbidden, detail));
     }
-    if route.is_about_all() && right > Right::Known && !rights.is_whole() {
-        let detail = "this request applies to the whole cluster; use a token that is not limited to some tenants or queues";
+    let takes_grants = || crate::control::grants::is_open(route);
+    if route.is_about_all()
+        && right > Right::Known
+        && !rights.is_whole()
+        && !(takes_grants() && rights.has_grants())
+    {
+        let detail = match takes_grants() {
+            true => {
+                "the token is limited to some tenants or queues and was granted no collection; use a token with --for-collection"
+            }
+            false => {
+                "this request applies to the whole cluster; use a token that is not limited to some tenants or queues"
+            }
+        };
         return Err(Error::new(Code::Forbidden, detail));
     }
     if route.is_about_all_queues() && !rights.reaches_all_queues() {

@@ -9,6 +9,7 @@
 pub(crate) mod applying;
 mod expressions;
 mod foreign;
+pub(crate) mod grants;
 pub(crate) mod health;
 pub mod inherited;
 pub mod manifest;
@@ -16,19 +17,24 @@ mod native;
 pub(crate) mod planning;
 pub(crate) mod policy;
 mod provider;
+mod quota;
+pub(crate) mod repairs;
 mod reporting;
 mod retrying;
+mod rollout;
 mod runs;
 mod scanning;
 pub mod schema;
 pub(crate) mod shown;
 pub(crate) mod summary;
 
-use crate::access::Right;
+use std::sync::Arc;
+
+use crate::access::{Right, Rights};
 use crate::call::Call;
 use crate::problem::{Code, Error};
-use punctual_model::command::Command;
 use punctual_model::command::control::{ForceWrite, ObjectWrite};
+use punctual_model::command::{Actor, Command};
 use punctual_model::control::ResourceKind;
 
 /// Who authors or approves. A token chooses the names of those that it mints, so they count as itself.
@@ -41,6 +47,24 @@ pub(crate) fn person(call: &Call) -> String {
     parent
         .map_or(call.actor.as_str(), |parent| parent.as_str())
         .to_owned()
+}
+
+/// `call`, for a decision that the cluster makes itself while it handles that request.
+fn as_leader(call: &Call) -> Call {
+    Call {
+        actor: Actor::Leader,
+        rights: Arc::new(Rights::everything()),
+        query: Vec::new(),
+        ..call.clone()
+    }
+}
+
+/// The error for an approver who cannot see what the change would run.
+pub(crate) fn hidden_from_approver(name: &punctual_model::control::ResourceName) -> Error {
+    let detail = format!(
+        "the change of {name} has fields that this token cannot read; approve it with a token that has --payloads"
+    );
+    Error::new(Code::Forbidden, detail)
 }
 
 /// A plan lets nobody change what they could not change by its own call.

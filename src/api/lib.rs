@@ -18,6 +18,7 @@
 
 pub mod access;
 pub mod actions;
+mod additions;
 pub mod body;
 pub mod call;
 pub mod control;

@@ -46,6 +46,12 @@ pub(super) struct List {
     page: PageArgs,
 }
 
+/// A record's reason, preceded by the provider's error or the replaced values.
+pub(crate) fn explanation(record: &Extended<AuditRecord, AuditRecordAdded>) -> String {
+    let parts = record.added.detail.iter().chain(&record.base.reason);
+    Vec::from_iter(parts.map(String::as_str)).join(" | ")
+}
+
 pub(super) async fn run(
     verb: Verb,
     connection: &Connection,
@@ -86,7 +92,7 @@ pub(super) async fn run(
                     Some(filter) => format!("{} {filter}", r.id),
                     None => r.id.clone(),
                 },
-                r.reason.clone().unwrap_or_default(),
+                explanation(record),
             ]
         },
     )

@@ -11,7 +11,7 @@ use super::occurrence::shown;
 use super::output::Output;
 use super::paging::{self, PageArgs};
 use punctual_client::{Answer, Client};
-use punctual_wire::{CreateToken, NewToken, Role, RotateToken, Span, Token};
+use punctual_wire::{CreateToken, Extended, NewToken, Role, RotateToken, Span, Token, TokenGrants};
 
 /// Verbs of `token`.
 #[derive(Debug, Subcommand)]
@@ -55,6 +55,12 @@ pub(super) struct Create {
     /// Limit the token to this queue, or to a prefix ending in * (default: all queues). Repeatable.
     #[arg(long = "for-queue", value_name = "NAME")]
     queues: Vec<String>,
+    /// With --for-tenant: allow plans and drift in this collection, or in a prefix ending in *. Repeatable.
+    #[arg(long = "for-collection", value_name = "NAME")]
+    collections: Vec<String>,
+    /// With --for-collection: allow jobs at this provider, or at a prefix ending in *. Repeatable.
+    #[arg(long = "for-provider", value_name = "NAME")]
+    providers: Vec<String>,
     /// Allow reading payloads, results, progress and errors.
     #[arg(long)]
     payloads: bool,
@@ -87,9 +93,13 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 payloads: create.payloads.then_some(true),
                 expires_in: create.expires_in.map(|d| Span(d.into())),
             };
+            let mut grants = TokenGrants::default();
+            (grants.collections, grants.providers) =
+                (some(create.collections), some(create.providers));
+            let body = Extended::new(body, grants);
             let answer = match is_minted {
-                true => client.mint_token(&body).await?,
-                false => client.create_token(&body).await?,
+                true => client.mint_token_extended(&body).await?,
+                false => client.create_token_extended(&body).await?,
             };
             tell(&answer, output);
         }

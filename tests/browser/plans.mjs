@@ -49,10 +49,13 @@ export async function plansAndDrift({ base, headers, api, punctual, visitor, say
   assert.deepEqual([await buttons(author), await buttons(ada)], [['Reject'], ['Approve', 'Reject']]);
   await says(author, 'call invoices()');
   assert.doesNotMatch(await ada.content(), /call invoices/);
-  await act(ada, 'Approve');
-  await says(ada, 'by ada: agreed with finance');
-  await act(ada, 'Apply');
-  await says(ada, 'succeeded');
+  // Only a token that can read the SQL may approve it.
+  const bob = await visitor({ javaScriptEnabled: false }, punctual('token', 'create', 'bob', '--role', 'operator', '--payloads'));
+  await bob.goto(`${base}/plans/${plan.plan_id}`);
+  await act(bob, 'Approve');
+  await says(bob, 'by bob: agreed with finance');
+  await act(bob, 'Apply');
+  await says(bob, 'succeeded');
 
   for (const name of ['invoices', 'refunds']) await edit(name, 'drifted');
   await edit('taxes', 'quarantined');
@@ -61,6 +64,9 @@ export async function plansAndDrift({ base, headers, api, punctual, visitor, say
   await ada.getByRole('link', { name: 'refunds' }).click();
   await says(ada, 'cannot read payloads');
   await act(ada, 'Repair', 'Confirm');
+  // The policy holds the repair until a second person approves it.
+  await workUntil('refunds', 'drifted');
+  punctual('resource', 'approve', 'Schedule/default/refunds');
   await workUntil('refunds', 'in_sync');
   assert.equal(jobs.refunds.spec.cron, '10 2 * * *');
 
@@ -70,7 +76,7 @@ export async function plansAndDrift({ base, headers, api, punctual, visitor, say
   await act(author, 'Accept');
   await says(author, /somebody else has to approve it[^]*call invoices[^]*select '<b>'/);
   const pages = { plans: '/plans', plan: new URL(author.url()).pathname, drift: '/drift', resource };
-  await Promise.all([author, ada].map(page => page.context().close()));
+  await Promise.all([author, ada, bob].map(page => page.context().close()));
   console.log('a plan is approved by another person and applied; drift is repaired, or accepted by a plan');
   return pages;
 }

@@ -182,7 +182,8 @@ async fn a_policy_that_comes_after_the_plan_stops_its_step() {
     assert_eq!(
         (
             server.writes().len(),
-            rig.evidence("deny by rule allowed_providers").await
+            rig.evidence("denied by policy rules version 1, rule allowed_providers")
+                .await
         ),
         (0, 1)
     );

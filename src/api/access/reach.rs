@@ -144,6 +144,7 @@ impl Api {
     /// # Errors
     /// `execution_not_found`, `schedule_not_found`, and any fault.
     pub(crate) fn check_named(&self, route: &Route, call: &Call) -> Result<(), Error> {
+        self.check_granted(call)?;
         if call.rights.reaches_all_queues() || route.method == "PUT" {
             return Ok(());
         }

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use super::planning::about;
-use super::{may_change, native, shown};
+use super::rollout::{self, Next};
+use super::{as_leader, hidden_from_approver, may_change, native, person, shown};
 use crate::Api;
 use crate::actions::{Purpose, ROUNDS};
 use crate::call::Call;
@@ -16,11 +17,15 @@ use punctual_model::command::control::{
 };
 use punctual_model::command::outcome::Refusal;
 use punctual_model::control::{ChangePlan, PlanStatus, ResourceName};
+use punctual_state::control::Registry;
 use punctual_state::desired::gate;
 use punctual_wire as wire;
 
 /// After so long a call answers how far it got: well inside the deadlines of clients and of forwarding.
 const TURN: Millis = Millis::secs(5);
+
+/// Pause before the response that says a wave is still running, because clients repeat the request at once.
+const WAVE_PAUSE: Millis = Millis(250);
 
 /// A call about one plan.
 pub(crate) struct Decision<'a> {
@@ -70,6 +75,61 @@ impl<'a> Decision<'a> {
             }
             Err(refusal) => Err(refusal.into()),
         }
+    }
+
+    /// Runs `read` on the plan, away from the async threads.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Call, Registry<'_>, &ChangePlan) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (call, plan) = (self.call.clone(), self.plan()?);
+        let work = move |api: &Api| match &call.rehearsal {
+            Some(copy) => read(&call, copy.read().registry(), &plan),
+            None => read(&call, Registry(api.replica.view().0.as_ref()), &plan),
+        };
+        self.api.long_read(work).await
+    }
+
+    pub(crate) async fn approve(&self) -> Result<(), Error> {
+        if !self.call.rights.sees_payloads() {
+            self.inspect(|call, registry, plan| {
+                let changes = registry.changes(plan)?;
+                let hidden = changes.iter().find(|it| shown::hides(&call.rights, it));
+                hidden.map_or(Ok(()), |change| Err(hidden_from_approver(&change.name)))
+            })
+            .await?;
+        }
+        self.refresh().await?;
+        self.record(PlanReview::Approve(person(self.call))).await
+    }
+
+    pub(crate) async fn reopen(&self) -> Result<(), Error> {
+        let (plan, by, actor) = (self.plan()?, person(self.call), self.call.actor.as_str());
+        let Some(rejection) = &plan.rejected else {
+            return Ok(());
+        };
+        // A team must not overrule an operator of the whole cluster.
+        let is_own =
+            gate::is_stopped(&plan) || [by.as_str(), actor].contains(&rejection.by.as_str());
+        if gate::may_reopen(&plan, &by, actor).is_err() || !(is_own || self.call.rights.is_whole())
+        {
+            let detail = format!(
+                "the rejection can be lifted only by {}, or by an approver for the whole cluster who is not the plan's author",
+                rejection.by
+            );
+            return Err(Error::new(Code::Forbidden, detail));
+        }
+        self.record(PlanReview::Reopen(by)).await
+    }
+
+    /// Rejects the plan with this hash in the cluster's name, because a wave has failed.
+    async fn stop(&self, hash: String, why: String) -> Result<(), Error> {
+        let (call, review) = (as_leader(self.call), PlanReview::Reject);
+        let (purpose, command) = (Purpose::unkeyed(Some(why)), ReviewPlan { hash, review });
+        self.api
+            .carry(&call, &purpose, command.into())
+            .await
+            .map(drop)
     }
 
     /// Looks at the base of every change that is left, evaluates the policies, and records what is new.
@@ -136,7 +196,21 @@ impl<'a> Decision<'a> {
                 fruitless + 1
             };
             reached = plan.applied;
-            self.step(plan).await?;
+            let next = match plan.applied == 0 || plan.evaluation.waves.is_some() {
+                true => {
+                    self.inspect(move |_, registry, plan| rollout::next(registry, plan, now))
+                        .await?
+                }
+                false => Next::Apply(usize::MAX),
+            };
+            match next {
+                Next::Apply(max) => self.step(plan, max).await?,
+                Next::Stop(hash, why) => self.stop(hash, why).await?,
+                Next::Wait => {
+                    tokio::time::sleep(WAVE_PAUSE.to_duration()).await;
+                    return Ok(());
+                }
+            }
         }
         let detail = format!(
             "concurrent requests kept changing the next object; {reached} changes are applied, apply again for the rest"
@@ -144,10 +218,10 @@ impl<'a> Decision<'a> {
         Err(Error::new(Code::Contended, detail))
     }
 
-    async fn step(&self, plan: ChangePlan) -> Result<(), Error> {
+    async fn step(&self, plan: ChangePlan, max: usize) -> Result<(), Error> {
         let (api, call, seen) = (self.api, self.call.clone(), plan.applied);
         let (first, items) = api
-            .long_read(move |api| api.next_items(&call, &plan))
+            .long_read(move |api| api.next_items(&call, &plan, max))
             .await?;
         if items.is_empty() {
             let due = native::schedule(&api.state(self.call), &first)?;
@@ -185,11 +259,12 @@ impl Api {
         &self,
         call: &Call,
         plan: &ChangePlan,
+        max: usize,
     ) -> Result<(ResourceName, Vec<PlanItem>), Error> {
         let changes = self.state(call).registry().part_from(plan, plan.applied)?;
         let first = changes.first().ok_or(Refusal::Superseded)?.name.clone();
         let mut items = Vec::new();
-        for change in &changes {
+        for change in changes.iter().take(max) {
             match self.plan_item(call, change) {
                 Ok(Some(item)) => items.push(item),
                 Ok(None) => break,

@@ -270,7 +270,7 @@ impl Onlooker<'_> {
                 after.as_ref(),
                 limits::PAGE_SIZE.longest(),
             )?;
-            for spec in &page {
+            for spec in page.iter().filter(|it| self.rights.reaches_resource(it)) {
                 if visit(spec, self.health(spec)?)?.is_break() {
                     return Ok(());
                 }
@@ -368,10 +368,7 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
             (_, Some(BlockedBy::Connection), _) => {
                 format!("provider {provider} cannot be read: check the connection of its worker")
             }
-            (_, Some(BlockedBy::Approval), _) => {
-                "a newer policy asks for approval: run `punctual resource approve`, or roll it back"
-                    .to_owned()
-            }
+            (_, Some(BlockedBy::Approval), _) => super::repairs::advice(row),
             (_, Some(BlockedBy::PolicyRecheck | BlockedBy::Window), _)
                 if !finding.policy.is_empty() =>
             {

@@ -102,6 +102,8 @@ pub(super) fn value(shown: &impl Serialize) -> Result<Value, Error> {
 pub struct Checker {
     pub(super) zones: ZoneData,
     pub(super) now: Timestamp,
+    /// Feature level of the cluster.
+    pub(super) level: u16,
     /// A schedule of which nothing is said.
     defaults: Value,
     /// Stands for every calendar and excludes nothing: the real one may come with the same plan, or change later.
@@ -115,6 +117,7 @@ impl Checker {
         let mut checker = Self {
             zones,
             now,
+            level: punctual_base::record::LEVEL,
             defaults: Value::Null,
             calendar: CalendarDays::new(&CalendarSpec::default())
                 .ok()
@@ -283,9 +286,11 @@ impl Checker {
             ),
             ResourceKind::Provider => self.provider(&name.name, &text)?,
             ResourceKind::Policy => {
-                let spec: wire::PolicySpec = body::read(text.as_bytes())?;
-                policy::version(&At::Root, &name.name, spec.clone(), &self.zones)?;
-                (value(&spec)?, json!({"status": "active"}))
+                let (spec, added) = policy::read(&text)?;
+                let mut whole = value(&spec)?;
+                added.merge_into(&mut whole)?;
+                policy::version(&At::Root, &name.name, (spec, added), &self.zones)?;
+                (whole, json!({"status": "active"}))
             }
         };
         strip(&mut whole, &defaults);

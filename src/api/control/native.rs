@@ -103,7 +103,9 @@ impl Api {
 
     /// Reads definitions as of now.
     pub(crate) fn checker(&self, now: punctual_base::time::Timestamp) -> Result<Checker, Error> {
-        Checker::new(self.active_zones(), now)
+        let mut checker = Checker::new(self.active_zones(), now)?;
+        checker.level = self.replica.resident().cluster.level();
+        Ok(checker)
     }
 
     /// How a change is carried out now. `None`: something of its schedule is due, and must be decided first.
@@ -152,12 +154,8 @@ impl Api {
                 }));
             }
             (ResourceKind::Policy, Some(spec)) => {
-                let version = policy::version(
-                    &At::Root,
-                    name,
-                    body::read(spec.as_bytes())?,
-                    &self.active_zones(),
-                )?;
+                let version =
+                    policy::version(&At::Root, name, policy::read(spec)?, &self.active_zones())?;
                 item.policy = Some(PolicyVersion {
                     spec: spec.to_owned(),
                     ..version

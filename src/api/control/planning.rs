@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::manifest::{Checker, check_name, note_below, wrong};
-use super::{foreign, inherited, native, person, retrying, shown};
+use super::{foreign, grants, inherited, native, person, quota, repairs, retrying, rollout, shown};
 use crate::Api;
+use crate::access::Rights;
 use crate::actions::{Purpose, ROUNDS, unexpected};
 use crate::call::Call;
 use crate::issues::{At, Issues};
@@ -20,7 +21,8 @@ use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::control::{ChangeAction, ChangePlan, PlanPart, ResourceName, Signed};
 use punctual_state::control::Registry;
 use punctual_state::desired::freeze::{freeze, size};
-use punctual_state::desired::plan::{Present, Request, plan};
+use punctual_state::desired::plan::{Planned, Present, Request, plan};
+use punctual_state::desired::steps::AUTOMATIC;
 use punctual_state::reader::Reader;
 use punctual_state::rehearsal::Rehearsal;
 use punctual_wire::{self as wire, limits};
@@ -35,6 +37,10 @@ pub(crate) enum Source {
     History(wire::CreateRollback),
     /// What was observed of this resource.
     Drift(String),
+    /// The resources of a collection that have drifted or failed.
+    Repairs(wire::FixDrift),
+    /// The automatic repairs of this collection that wait for approval.
+    HeldRepairs(String),
 }
 
 /// A checked [`Source`].
@@ -48,6 +54,83 @@ struct Asked {
 }
 
 impl Asked {
+    fn of(
+        source: &Source,
+        rights: &Rights,
+        reader: &Reader<'_>,
+        checker: &Checker,
+    ) -> Result<Self, Error> {
+        let registry = reader.registry();
+        let (request, origin) = match source {
+            Source::Manifests(body) => return Self::of_manifests(body, reader, checker),
+            Source::History(body) => {
+                if !rights.is_whole() {
+                    grants::check_names(
+                        rights,
+                        registry,
+                        body.plan.as_ref(),
+                        body.resource.as_ref(),
+                    )?;
+                }
+                return Self::of_history(body, registry);
+            }
+            Source::Drift(name) => (
+                foreign::acceptance(registry, checker, name)?,
+                format!("drift of {name}"),
+            ),
+            Source::Repairs(body) => {
+                let mut issues = Issues::default();
+                check_name(&mut issues, &At::Root.key("collection"), &body.collection);
+                issues.finish()?;
+                (
+                    repairs::request(registry, rights, body)?,
+                    "drift fix".to_owned(),
+                )
+            }
+            Source::HeldRepairs(collection) => (
+                repairs::request_held(registry, collection)?,
+                "drift".to_owned(),
+            ),
+        };
+        Ok(Self {
+            request,
+            source_ref: Some(origin),
+            ..Self::default()
+        })
+    }
+
+    /// The checked changes that lead to what is asked.
+    fn planned(
+        &mut self,
+        source: &Source,
+        rights: &Rights,
+        reader: &Reader<'_>,
+        checker: &Checker,
+    ) -> Result<Planned, Error> {
+        grants::check_request(rights, reader.registry(), &self.request)?;
+        let mut present = self.present(reader, checker)?;
+        // A collection can be shared, and a team's prune must leave the others' resources alone.
+        present
+            .resources
+            .retain(|_, row| rights.reaches_resource(row));
+        if !matches!(source, Source::History(_) | Source::Drift(_)) {
+            retrying::adjust(reader.registry(), &mut self.request, &mut present)?;
+        }
+        let mut planned = plan(&self.request, &present).map_err(shown::refused)?;
+        grants::check_changes(rights, &planned.changes)?;
+        let mut review = foreign::Review::default();
+        for change in &mut planned.changes {
+            change.is_repair &= checker.level >= 3;
+            review
+                .check(reader, change)
+                .map_err(|error| self.blame(&change.name, error))?;
+        }
+        match quota::exceeded(reader, &planned.changes)? {
+            Some((name, refusal)) => Err(self.blame(name, refusal.into())),
+            None => Ok(planned),
+        }
+    }
+
     fn of_manifests(
         body: &wire::CreatePlan,
         reader: &Reader<'_>,
@@ -227,7 +310,9 @@ fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Res
                 .map(|old| old.desired)
                 .or(change.before),
         };
-        request.wanted.insert(change.name, wanted);
+        request
+            .wanted
+            .insert(change.renamed_from.unwrap_or(change.name), wanted);
     }
     Ok(())
 }
@@ -248,26 +333,8 @@ impl Api {
         );
         let reader = copy.read();
         let registry = reader.registry();
-        let mut asked = match source {
-            Source::Manifests(body) => Asked::of_manifests(body, &reader, &checker)?,
-            Source::History(body) => Asked::of_history(body, registry)?,
-            Source::Drift(name) => Asked {
-                request: foreign::acceptance(registry, &checker, name)?,
-                source_ref: Some(format!("drift of {name}")),
-                ..Asked::default()
-            },
-        };
-        let mut present = asked.present(&reader, &checker)?;
-        if matches!(source, Source::Manifests(_)) {
-            retrying::adjust(registry, &mut asked.request, &mut present)?;
-        }
-        let mut planned = plan(&asked.request, &present).map_err(shown::refused)?;
-        let mut review = foreign::Review::default();
-        for change in &mut planned.changes {
-            review
-                .check(&reader, change)
-                .map_err(|error| asked.blame(&change.name, error))?;
-        }
+        let mut asked = Asked::of(source, &call.rights, &reader, &checker)?;
+        let planned = asked.planned(source, &call.rights, &reader, &checker)?;
         let (mut issues, at) = (Issues::default(), At::Root.key("manifests"));
         issues.length(&at, planned.changes.len(), &limits::MANIFESTS);
         issues.length(
@@ -279,14 +346,19 @@ impl Api {
         let collection = &asked.request.collection;
         let evaluation =
             checker.evaluate(registry, &registry.state()?, collection, &planned.changes)?;
-        drop(reader);
         let changes = shown::changes(&call.rights, &planned.changes, limits::PAGE_SIZE.longest());
         let (frozen, parts) = freeze(collection, asked.hold.unwrap_or(HOLD), planned.changes);
+        let all = parts.iter().flat_map(|part| &part.changes);
+        rollout::check_rejections(registry, &frozen.hash, all, checker.now)?;
+        drop(reader);
         self.rehearse_parts(call, &copy, &asked, &parts)?;
         Ok(Draft {
             put: PutPlan {
                 frozen,
-                author: person(call),
+                author: match source {
+                    Source::HeldRepairs(_) => AUTOMATIC.to_owned(),
+                    _ => person(call),
+                },
                 source_ref: asked.source_ref,
                 evaluation,
             },

@@ -2,7 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::manifest::{Checker, check_name, note_below};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::manifest::{Checker, check_name, note_below, value};
+use super::repairs;
+use crate::additions;
 use crate::convert::labels;
 use crate::issues::{At, Issues};
 use crate::problem::Error;
@@ -11,12 +16,64 @@ use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{Compiled, ZoneData};
 use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
-    PolicyVersion, ResourceName, ResourceSpec,
+    PolicyVersion, ResourceName, ResourceSpec, StepPurpose, Waves,
 };
 use punctual_state::control::Registry;
 use punctual_state::desired::rules::{self, Subject, Times};
 use punctual_state::desired::steps::DIMENSIONS;
 use punctual_wire::{self as wire, limits};
+
+/// The fields of a policy that [`wire::PolicySpec`] does not have.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Added {
+    scope: Option<wire::PolicyScopeAdded>,
+    rules: Option<wire::PolicyRulesAdded>,
+}
+
+impl Added {
+    /// Adds the fields to the JSON form of a policy.
+    pub(crate) fn merge_into(&self, policy: &mut Value) -> Result<(), Error> {
+        if let Some(operations) = self.scope.as_ref().and_then(|it| it.operations.as_ref()) {
+            policy["scope"]["operations"] = value(operations)?;
+        }
+        if let Some(waves) = self.rules.as_ref().and_then(|it| it.waves.as_ref()) {
+            policy["rules"]["waves"] = value(waves)?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the `spec` of a policy strictly.
+pub(super) fn read(spec: &str) -> Result<(wire::PolicySpec, Added), Error> {
+    additions::read(spec.as_bytes(), &["/scope/operations", "/rules/waves"])
+}
+
+fn operations(
+    issues: &mut Issues,
+    at: &At<'_>,
+    given: Option<Vec<StepPurpose>>,
+) -> Vec<StepPurpose> {
+    let operations = list(issues, at, given);
+    if operations.contains(&StepPurpose::Undo) {
+        issues.add(
+            at,
+            "invalid",
+            "policies never block an undo; use apply, delete, move or repair",
+        );
+    }
+    operations
+}
+
+fn waves(issues: &mut Issues, at: &At<'_>, wire: &wire::PolicyWaves) -> Waves {
+    let mut count =
+        |name, given: Option<u32>, bound| given.map(|it| issues.count(&at.key(name), it, bound));
+    Waves {
+        first: count("first", wire.first, &limits::WAVE_CHANGES).unwrap_or(1),
+        size: count("size", wire.size, &limits::WAVE_CHANGES).unwrap_or(u32::MAX),
+        max_failures: count("max_failures", wire.max_failures, &limits::MANIFESTS).unwrap_or(0),
+    }
+}
 
 /// An empty list is refused: it would read as "nothing", and mean "everything".
 fn list<T>(issues: &mut Issues, at: &At<'_>, items: Option<Vec<T>>) -> Vec<T> {
@@ -37,11 +94,11 @@ pub(super) fn globs(issues: &mut Issues, at: &At<'_>, texts: Option<Vec<String>>
 pub(crate) fn version(
     at: &At<'_>,
     name: &str,
-    wire: wire::PolicySpec,
+    (wire, added): (wire::PolicySpec, Added),
     zones: &ZoneData,
 ) -> Result<PolicyVersion, Error> {
     let mut issues = Issues::default();
-    let version = PolicyVersion {
+    let mut version = PolicyVersion {
         policy_id: name.to_owned(),
         status: wire.status.unwrap_or_default(),
         effective_at: wire
@@ -60,6 +117,10 @@ pub(crate) fn version(
         ),
         ..PolicyVersion::default()
     };
+    let given = added.scope.and_then(|it| it.operations);
+    version.scope.operations = operations(&mut issues, &at.key("scope").key("operations"), given);
+    let given = added.rules.and_then(|it| it.waves);
+    version.rules.waves = given.map(|it| waves(&mut issues, &at.key("rules").key("waves"), &it));
     issues.finish().map(|()| version)
 }
 
@@ -147,7 +208,12 @@ fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approve
         wire.count.unwrap_or(1),
         &limits::APPROVALS,
     );
-    for (index, glob) in group.iter().enumerate() {
+    // Names from single sign-on contain `@` or `:`, and need not be valid token names.
+    for (index, glob) in group
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| !it.contains(['@', ':']))
+    {
         check_name(
             issues,
             &at.key("group").index(index),
@@ -261,14 +327,17 @@ impl Checker {
             true => Vec::new(),
             false => registry.resources(Some(collection), None, usize::MAX)?,
         };
-        Ok(self.judge(state, collection, changes, &members))
+        let mut evaluation = self.judge(state, collection, (changes, &[]), &members);
+        repairs::inherit_approvers(registry, changes, &mut evaluation)?;
+        Ok(evaluation)
     }
 
+    /// The `recent` changes count only towards the blast radius.
     pub(super) fn judge(
         &self,
         state: &ControlState,
         collection: &str,
-        changes: &[PlannedChange],
+        (changes, recent): (&[PlannedChange], &[PlannedChange]),
         members: &[ResourceSpec],
     ) -> Evaluation {
         let subject = Subject {
@@ -277,13 +346,16 @@ impl Checker {
             members,
             now: self.now,
         };
-        rules::evaluate(
+        let mut evaluation = rules::evaluate_among(
             state,
             subject,
+            recent,
             &mut Clockwork {
                 checker: self,
                 intervals: BTreeMap::new(),
             },
-        )
+        );
+        evaluation.allowed_by.retain(|_| self.level >= 3);
+        evaluation
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::manifest::{Checker, schedule_id};
+use super::repairs::After;
 use super::runs::{self, History};
 use super::{foreign, native};
 use crate::Api;
@@ -20,9 +21,9 @@ use punctual_model::command::leases::LeaseRef;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::command::provider::{ProviderLease, ReportStep, StepAid, StepObservation};
 use punctual_model::command::schedules::ResumeSchedule;
-use punctual_model::control::{ChangeAction, PlannedChange, ResourceName};
+use punctual_model::control::ResourceName;
 use punctual_model::provider::{ObservedJob, Reconciliation, SendOutcome, StepKind};
-use punctual_state::desired::{gate, steps};
+use punctual_state::desired::steps;
 use punctual_state::reader::Reader;
 use punctual_wire::{self as wire, Json, limits, system};
 
@@ -174,6 +175,11 @@ impl Api {
         if let Some(wait) = self.judge_runs(call, &resource, seen.job.as_mut(), job_runs)? {
             aid.wait = wait;
         }
+        let mut repaired = None;
+        if let Some((row, evaluation)) = self.evaluate_operation(call, &resource).await? {
+            aid.evaluation = Some(evaluation);
+            repaired = (row.operation.author == steps::AUTOMATIC).then_some(row.collection);
+        }
         let command = ReportStep {
             by,
             resource: resource.clone(),
@@ -183,27 +189,46 @@ impl Api {
         let answer = self
             .carry(call, &Purpose::unkeyed(None), command.into())
             .await?;
-        if call.rehearsal.is_some()
-            || !answer.is_ok_and(|done| done.outcome == Outcome::Processed { done: 1 })
-        {
+        let sends = answer.is_ok_and(|done| done.outcome == Outcome::Processed { done: 1 });
+        // A worker that may send has a deadline, so its response does not wait for a plan.
+        if let Some(collection) = repaired.filter(|_| !sends) {
+            self.plan_held_repairs(call, After::Step(collection)).await;
+        }
+        if call.rehearsal.is_some() || !sends {
             return Ok(wire::StepAnswer::default());
         }
+        self.mutation(
+            call,
+            (&resource, &provider),
+            step.name,
+            body.lease.fencing_token,
+        )
+    }
+
+    /// The request that the worker with this lease may send.
+    fn mutation(
+        &self,
+        call: &Call,
+        (resource, provider): (&ResourceName, &str),
+        job_name: String,
+        lease: u64,
+    ) -> Result<wire::StepAnswer, Error> {
         let reader = self.state(call);
         let deadline = reader
             .registry()
-            .provider(&provider)?
+            .provider(provider)?
             .unwrap_or_default()
             .settings
             .send_deadline;
         let row = reader
             .registry()
-            .reconciliation(&resource)?
+            .reconciliation(resource)?
             .unwrap_or_default();
         let send = row
             .may_have_applied
-            .filter(|sent| sent.lease == body.lease.fencing_token)
+            .filter(|sent| sent.lease == lease)
             .map(|sent| wire::Mutation {
-                name: step.name,
+                name: job_name,
                 delete: sent.job.is_none(),
                 spec: sent
                     .job
@@ -266,25 +291,11 @@ impl Api {
         else {
             return Ok(StepAid::default());
         };
-        let (operation, policies) = (&row.operation, registry.state()?);
         let mut aid = StepAid {
-            fence: operation.fence,
+            fence: row.operation.fence,
             ..StepAid::default()
         };
         self.aid_move(&reader, &checker, &row, job, &mut aid)?;
-        if !gate::is_current(&operation.evaluation, &policies, checker.now) {
-            let change = PlannedChange {
-                name: name.clone(),
-                action: operation.action,
-                before: registry
-                    .version(name, operation.resource_version.saturating_sub(1))?
-                    .map(|old| old.desired),
-                after: (operation.action != ChangeAction::Delete).then(|| row.site.desired.clone()),
-                ..PlannedChange::default()
-            };
-            drop(reader);
-            aid.evaluation = Some(checker.judge(&policies, &row.collection, &[change], &[]));
-        }
         Ok(aid)
     }
 

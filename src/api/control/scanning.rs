@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::manifest::{Checker, schedule_id};
 use super::native;
+use super::repairs::After;
 use super::reporting::{cut, observed, reporter};
 use super::runs::{self, Histories, History};
 use crate::Api;
@@ -63,6 +64,8 @@ impl Api {
                 return Ok(wire::ScanAnswer::default());
             }
         }
+        self.plan_held_repairs(call, After::Scan(whole.by.provider.clone()))
+            .await;
         Ok(wire::ScanAnswer {
             complete: matches!(whole.end, Some(ScanEnd::Complete(_))),
             suspects: whole.suspects.len() as u64,

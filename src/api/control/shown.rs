@@ -36,10 +36,34 @@ pub(crate) fn resource_row(registry: Registry<'_>, name: &str) -> Result<Resourc
     let found = ResourceName::parse(name)
         .map(|name| registry.resource(&name))
         .transpose()?;
+    found.flatten().ok_or_else(no_resource)
+}
+
+pub(crate) fn no_resource() -> Error {
     let detail = "no manifest manages a resource of this name; names look like Schedule/billing/close-day or Queue/mail";
-    found
-        .flatten()
-        .ok_or_else(|| Error::new(Code::ResourceNotFound, detail))
+    Error::new(Code::ResourceNotFound, detail)
+}
+
+/// Who rejected a plan and why, and how to lift the rejection.
+pub(super) fn rejection(plan: &ChangePlan) -> String {
+    let Signed { by, reason, .. } = plan.rejected.clone().unwrap_or_default();
+    let reopen = format!("`punctual plans reopen {}`", plan_id(&plan.frozen.hash));
+    match reason {
+        Some(why) if gate::is_stopped(plan) => {
+            format!("the rollout stopped because {why}; fix the cause, then run {reopen}")
+        }
+        Some(why) => format!("{by} rejected it ({why}); the rejection stands until {reopen}"),
+        None => format!("{by} rejected it; the rejection stands until {reopen}"),
+    }
+}
+
+/// Whether a change sets a field that the token cannot read.
+pub(super) fn hides(rights: &Rights, change: &PlannedChange) -> bool {
+    let is_hidden = |shown: &wire::PlanChange| shown.fields.iter().any(|field| field.hidden);
+    change.after.is_some()
+        && changes(rights, std::slice::from_ref(change), 1)
+            .first()
+            .is_none_or(is_hidden)
 }
 
 pub(super) fn attribution(signed: &Signed) -> wire::Attribution {
@@ -102,14 +126,14 @@ fn detail(plan: &ChangePlan, now: Timestamp) -> String {
         PlanStatus::Denied | PlanStatus::AwaitingWindow => gravest.unwrap_or_default(),
         PlanStatus::AwaitingApproval => awaited(plan, now),
         PlanStatus::Stale => plan.stale.as_ref().map(moved).unwrap_or_default(),
-        PlanStatus::Rejected => format!(
-            "{} rejected it",
-            plan.rejected.clone().unwrap_or_default().by
-        ),
+        PlanStatus::Rejected => rejection(plan),
         PlanStatus::Draft => "the plan was not stored completely; plan again".to_owned(),
         PlanStatus::Expired => "the plan has expired; plan again".to_owned(),
         PlanStatus::Empty => "nothing changes".to_owned(),
         PlanStatus::Approved => "it can be applied".to_owned(),
+        PlanStatus::Applying if plan.evaluation.waves.is_some() => {
+            "apply it again for the rest; each wave starts when the providers have finished the previous one".to_owned()
+        }
         PlanStatus::Applying => "apply it again for the rest".to_owned(),
         PlanStatus::Succeeded => return "all changes were saved".to_owned(),
     };
@@ -296,8 +320,18 @@ pub(crate) fn changes(
         resource: change.name.to_string(),
         action: change.action,
         base_version: change.version,
-        fields: document::difference(change.before.as_ref(), change.after.as_ref())
-            .into_iter()
+        fields: (change.renamed_from.iter())
+            .map(|from| {
+                (
+                    "name".to_owned(),
+                    from.name.as_str().into(),
+                    change.name.name.as_str().into(),
+                )
+            })
+            .chain(document::difference(
+                change.before.as_ref(),
+                change.after.as_ref(),
+            ))
             .map(|found| field(change, found))
             .collect(),
     });

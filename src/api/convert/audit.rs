@@ -72,11 +72,15 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
 }
 
 #[must_use]
-pub fn audit_out(audited: &Audited) -> wire::Extended<wire::AuditRecord, wire::AuditRecordAdded> {
+pub fn audit_out(
+    audited: &Audited,
+    sees_payloads: bool,
+) -> wire::Extended<wire::AuditRecord, wire::AuditRecordAdded> {
     let record = &audited.record;
     let parts = parts_of(record);
     let mut added = wire::AuditRecordAdded::default();
     added.filter = split_target(record).1.map(str::to_owned);
+    added.detail = record.detail.clone().filter(|_| sees_payloads);
     let base = wire::AuditRecord {
         at: record.at.into(),
         log_index: audited.token,

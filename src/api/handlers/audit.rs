@@ -105,7 +105,11 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let start = query.position.as_deref();
         let found = listing.audit(&range, start, query.size(), |record| filter.keeps(record))?;
         Ok(wire::Page {
-            items: found.items.iter().map(audit_out).collect(),
+            items: found
+                .items
+                .iter()
+                .map(|found| audit_out(found, filter.rights.sees_payloads()))
+                .collect(),
             next_cursor: query.next(found.next),
         })
     });

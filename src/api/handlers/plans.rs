@@ -1,4 +1,4 @@
-//! Calls about plans. A plan may span tenants and queues, so they are for tokens that reach all.
+//! Endpoints for plans. `control::grants` decides what a token that is limited to some tenants can do here.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::access::Right;
 use crate::call::Call;
 use crate::control::applying::Decision;
 use crate::control::planning::Source;
-use crate::control::{person, shown};
+use crate::control::shown;
 use crate::cursor::ListQuery;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
@@ -72,12 +72,15 @@ pub(super) fn routes() -> Vec<Route> {
     let mut rows = vec![
         plans(write("/v1/plans", "createPlan", handler!(create), "Plans the changes that make a collection match its manifests, and checks them against policies."))
             .takes::<wire::CreatePlan>()
-            .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved]),
+            .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
         plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions and pins the versions that it replaces."))
             .takes::<wire::CreateRollback>()
             .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
         plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that makes the job's current state at its provider the desired state."))
             .refuses(&[Code::ResourceNotFound, Code::ResourceBusy]),
+        plans(write("/v1/drift:fix", "fixDrift", handler!(fix), "Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out."))
+            .takes::<wire::FixDrift>()
+            .refuses(&[Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
         read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
             .lists()
             .param("collection", "string", "Only this collection.")
@@ -94,7 +97,20 @@ pub(super) fn routes() -> Vec<Route> {
     rows
 }
 
-fn decisions() -> [Route; 3] {
+fn reopening() -> Route {
+    let summary =
+        "Lifts the rejection of a plan, or lets a plan continue that a failed wave has stopped.";
+    write(
+        "/v1/plans/{plan}:reopen",
+        "reopenPlan",
+        handler!(reopen),
+        summary,
+    )
+    .needs(Right::Operate)
+    .refuses(&[Code::PlanNotFound, Code::PlanHashMismatch])
+}
+
+fn decisions() -> [Route; 4] {
     use Code::{
         ApprovalRequired, ApprovalSelf, BaseMoved, PlanEnded, PlanHashMismatch, PlanNotFound,
         PlanRejected, PolicyDenied,
@@ -119,10 +135,11 @@ fn decisions() -> [Route; 3] {
             "/v1/plans/{plan}:reject",
             "rejectPlan",
             handler!(reject),
-            "Rejects a plan. Changes already applied are not undone.",
+            "Rejects a plan until it is reopened, also if its changes are planned again. Changes already applied are not undone.",
         )
         .needs(Right::Operate)
         .refuses(&[PlanNotFound, PlanHashMismatch, PlanEnded]),
+        reopening(),
         write(
             "/v1/plans/{plan}:apply",
             "applyPlan",
@@ -166,14 +183,22 @@ async fn accept(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     created(&api.create_plan(&call, source).await?)
 }
 
+async fn fix(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let source = Source::Repairs(call.body()?);
+    created(&api.create_plan(&call, source).await?)
+}
+
 fn created(plan: &wire::Plan) -> Result<Reply, Error> {
     Reply::json(if plan.change_count == 0 { 200 } else { 201 }, plan)
 }
 
 async fn approve(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let decision = Decision::of(&api, &call)?;
-    decision.refresh().await?;
-    decision.record(PlanReview::Approve(person(&call))).await?;
+    Decision::of(&api, &call)?.approve().await?;
+    get(api, call).await
+}
+
+async fn reopen(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    Decision::of(&api, &call)?.reopen().await?;
     get(api, call).await
 }
 
@@ -199,9 +224,16 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let plans = api
-        .long_read(|api| Ok(Registry(api.replica.view().0.as_ref()).plans()?))
-        .await?;
+    let rights = Arc::clone(&call.rights);
+    let plans = api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        let (registry, mut plans) = (Registry(view.as_ref()), Vec::new());
+        for plan in registry.plans()? {
+            plans.extend(rights.reaches_plan(registry, &plan)?.then_some(plan));
+        }
+        Ok(plans)
+    });
+    let plans = plans.await?;
     let (wanted, now) = (query.filter("collection"), api.leader.now());
     let plans = plans
         .iter()

@@ -10,7 +10,7 @@ use crate::access::Right;
 use crate::call::Call;
 use crate::control::health::Onlooker;
 use crate::control::summary::health_states;
-use crate::control::{person, shown};
+use crate::control::{hidden_from_approver, person, repairs, shown};
 use crate::cursor::ListQuery;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
@@ -172,6 +172,12 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         api.purpose(&call, body.reason)?,
     );
     let before = shown::resource_row(api.state(&call).registry(), call.part("resource"))?;
+    if action == ResourceAction::Approve
+        && before.held_until.is_none()
+        && !call.rights.sees_payloads()
+    {
+        return Err(hidden_from_approver(&before.name));
+    }
     let command = SteerResource {
         resource: before.name.clone(),
         action,
@@ -179,15 +185,22 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         until,
     };
     let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
+    let evaluated = match action {
+        ResourceAction::Repair => api.evaluate_operation(&call, &before.name).await?,
+        _ => None,
+    };
     let reader = &api.state(&call);
     // An abandoned deletion leaves no resource.
     let spec = reader.registry().resource(&before.name)?.unwrap_or(before);
-    let health = Onlooker {
+    let mut health = Onlooker {
         reader,
         rights: &call.rights,
         now,
     }
     .health(&spec)?;
+    if let Some((row, evaluation)) = evaluated {
+        repairs::preview(row, evaluation, &mut health.base);
+    }
     Ok(Reply::json(200, &health)?
         .at_index(done.index)
         .replayed(done.is_replayed))
@@ -219,7 +232,9 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     );
     page_of(
         &query,
-        rows.iter().map(|row| (&row.name, onlooker.provider(row))),
+        rows.iter()
+            .filter(|row| call.rights.reaches_provider(&row.name))
+            .map(|row| (&row.name, onlooker.provider(row))),
     )
 }
 

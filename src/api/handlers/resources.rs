@@ -4,21 +4,32 @@ use std::sync::Arc;
 
 use super::page_of;
 use super::plans::descending;
-use crate::Api;
 use crate::access::Right;
 use crate::call::Call;
+use crate::control::health::Onlooker;
 use crate::control::{policy, shown};
 use crate::cursor::ListQuery;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Handler, Route, handler};
+use crate::{Api, additions};
 use punctual_model::control::{ControlState, PolicyStatus, ResourceName, plan_id};
+use punctual_model::provider::{PastOperation, StepStatus};
 use punctual_state::control::Registry;
 use punctual_state::desired::rules::in_effect;
 use punctual_wire::{self as wire, limits};
 
 const TESTED_PLANS: u32 = 20;
+/// Versions of deleted resources in one history.
+const ARCHIVED_SHOWN: usize = 100;
+
+/// The fields that [`wire::TestPolicy`] does not have.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct TestAdded {
+    spec: policy::Added,
+}
 
 pub(super) fn routes() -> Vec<Route> {
     let read = |pattern, id, handler: Handler, summary| {
@@ -48,11 +59,12 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/resources/{resource}/history",
             "listResourceVersions",
             handler!(history),
-            "Lists the kept versions of a resource, newest first.",
+            "Lists the kept versions of a resource, newest first, also after it was deleted.",
         )
         .lists()
         .gives_page::<wire::ResourceSpec>("A page.")
         .refuses(&[Code::ResourceNotFound]),
+        operations_route(),
         read(
             "/v1/policies",
             "listPolicies",
@@ -74,6 +86,23 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
+fn operations_route() -> Route {
+    Route::new(
+        "GET",
+        "/v1/resources/{resource}/operations",
+        "listResourceOperations",
+        handler!(operations),
+    )
+    .says(
+        "plans",
+        "Lists the latest operations of a schedule at a provider, newest first.",
+    )
+    .reads()
+    .lists()
+    .gives_page::<wire::OperationRecord>("A page.")
+    .refuses(&[Code::ResourceNotFound])
+}
+
 /// The kind's number stands in front of a name, so that names sort as their keys do.
 pub(super) fn sortable(name: &ResourceName) -> String {
     format!("{}{name}", name.kind as u8)
@@ -91,12 +120,20 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     api.long_read(move |api| {
         let (view, ..) = api.replica.view();
-        let after = position(&query);
-        let rows = Registry(view.as_ref()).resources(
-            query.filter("collection"),
-            after.as_ref(),
-            query.page_size + 1,
-        )?;
+        let (mut after, mut rows) = (position(&query), Vec::new());
+        while rows.len() <= query.page_size {
+            let page = Registry(view.as_ref()).resources(
+                query.filter("collection"),
+                after.as_ref(),
+                query.page_size + 1,
+            )?;
+            let Some(last) = page.last() else { break };
+            after = Some(last.name.clone());
+            rows.extend(
+                page.into_iter()
+                    .filter(|row| call.rights.reaches_resource(row)),
+            );
+        }
         page_of(
             &query,
             rows.iter()
@@ -115,13 +152,62 @@ async fn history(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let (view, ..) = api.replica.view();
     let registry = Registry(view.as_ref());
-    let row = shown::resource_row(registry, call.part("resource"))?;
-    let earlier = registry.history(&row)?;
-    let all = [row].into_iter().chain(earlier);
-    page_of(
-        &query,
-        all.map(|row| (descending(row.version), shown::resource(&call.rights, &row))),
-    )
+    let name = ResourceName::parse(call.part("resource")).ok_or_else(shown::no_resource)?;
+    let mut all = Vec::from_iter(registry.resource(&name)?);
+    if let Some(earlier) = all.first().map(|row| registry.history(row)) {
+        all.extend(earlier?);
+    }
+    all.extend(registry.archived(&name, ARCHIVED_SHOWN)?);
+    all.retain(|row| call.rights.reaches_resource(row));
+    if all.is_empty() {
+        return Err(shown::no_resource());
+    }
+    // A resource that was deleted and created again repeats its version numbers, but not its revisions.
+    let keyed = all.iter().map(|row| {
+        (
+            descending(row.revision.number()),
+            shown::resource(&call.rights, row),
+        )
+    });
+    page_of(&query, keyed)
+}
+
+async fn operations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
+    let (query, now, reader) = (ListQuery::of(&call)?, api.leader.now(), &api.state(&call));
+    let spec = shown::resource_row(reader.registry(), call.part("resource"))?;
+    let row = reader
+        .registry()
+        .reconciliation(&spec.name)?
+        .unwrap_or_default();
+    let onlooker = Onlooker {
+        reader,
+        rights: &call.rights,
+        now,
+    };
+    let latest = onlooker
+        .health(&spec)?
+        .base
+        .operation
+        .map(|shown| PastOperation {
+            number: row.operation.number,
+            purpose: shown.purpose,
+            resource_version: shown.resource_version,
+            author: row.operation.author.clone(),
+            created_at: row.operation.created_at,
+            ended: Some(shown.status),
+        });
+    let all = latest
+        .into_iter()
+        .chain(row.earlier.into_iter().rev())
+        .map(|it| {
+            let mut shown = wire::OperationRecord::default();
+            shown.operation_id = format!("{}.{}", spec.resource_id, it.number);
+            (shown.purpose, shown.resource_version) = (it.purpose, it.resource_version);
+            (shown.author, shown.created_at) = (it.author, it.created_at.into());
+            shown.status = it.ended.unwrap_or(StepStatus::Cancelled);
+            (descending(it.number), shown)
+        });
+    page_of(&query, all)
 }
 
 async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -144,18 +230,24 @@ async fn policies(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
                 scope: spec.scope.unwrap_or_default(),
                 rules: spec.rules.unwrap_or_default(),
             };
-            (
+            let mut shown = serde_json::to_value(shown).unwrap_or_default();
+            let added: policy::Added = serde_json::from_str(&row.spec).unwrap_or_default();
+            added.merge_into(&mut shown)?;
+            Ok((
                 format!("{} {}", row.policy_id, descending(row.version)),
                 shown,
-            )
+            ))
         })
     });
-    page_of(&query, all)
+    let all: Vec<_> = all.collect::<Result<_, Error>>()?;
+    page_of(&query, all.into_iter())
 }
 
 /// Each plan is judged at the time when it was made, and against its collection as that is now.
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::TestPolicy = call.body()?;
+    let fields = ["/spec/scope/operations", "/spec/rules/waves"];
+    let (body, added): (wire::TestPolicy, TestAdded) =
+        additions::read(&call.request.body, &fields)?;
     let mut issues = Issues::default();
     let last = issues.count(
         &At::Root.key("last"),
@@ -168,7 +260,12 @@ async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         effective_at: None,
         ..body.spec
     };
-    let version = policy::version(&At::Root.key("spec"), "", spec, &api.active_zones())?;
+    let version = policy::version(
+        &At::Root.key("spec"),
+        "",
+        (spec, added.spec),
+        &api.active_zones(),
+    )?;
     let state = ControlState {
         policies: [(String::new(), vec![version])].into(),
         ..ControlState::default()

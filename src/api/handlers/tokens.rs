@@ -100,6 +100,39 @@ fn shown(row: &Token) -> wire::Token {
     }
 }
 
+fn shown_with_grants(row: &Token) -> wire::Extended<wire::Token, wire::TokenGrants> {
+    let listed = |names: &[String]| (!names.is_empty()).then(|| names.to_vec());
+    let mut grants = wire::TokenGrants::default();
+    (grants.collections, grants.providers) =
+        (listed(&row.spec.collections), listed(&row.spec.providers));
+    wire::Extended::new(shown(row), grants)
+}
+
+fn read_body(call: &Call) -> Result<(wire::CreateToken, wire::TokenGrants), Error> {
+    crate::additions::read(&call.request.body, &["/collections", "/providers"])
+}
+
+/// Adds the collections and providers that a request grants.
+fn grant(issues: &mut Issues, grants: wire::TokenGrants, spec: &mut TokenSpec) {
+    let (collections, providers) = (At::Root.key("collections"), At::Root.key("providers"));
+    spec.collections = names(issues, &collections, grants.collections).unwrap_or_default();
+    spec.providers = names(issues, &providers, grants.providers).unwrap_or_default();
+    if !spec.collections.is_empty() && spec.tenants.is_none() {
+        issues.add(
+            &collections,
+            "invalid",
+            "can be granted only to a token that is limited to some tenants; add tenants",
+        );
+    }
+    if !spec.providers.is_empty() && spec.collections.is_empty() {
+        issues.add(
+            &providers,
+            "invalid",
+            "can be used only in a granted collection; add collections",
+        );
+    }
+}
+
 /// Names and prefixes, checked.
 fn names(issues: &mut Issues, at: &At<'_>, names: Option<Vec<String>>) -> Option<Vec<String>> {
     let names = names?;
@@ -166,16 +199,20 @@ fn name_of(issues: &mut Issues, text: Option<&str>) -> Option<TokenId> {
 }
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::CreateToken = call.body()?;
+    let (body, grants) = read_body(&call)?;
     let mut issues = Issues::default();
     let name = name_of(&mut issues, body.token.as_deref());
-    let spec = asked(&mut issues, body, api.leader.now());
+    let mut spec = asked(&mut issues, body, api.leader.now());
+    grant(&mut issues, grants, &mut spec);
     let name = issues.finish_with(name)?;
     write(&api, &call, name, spec, Expect::Absent).await
 }
 
 async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let mut body: wire::CreateToken = call.body_or_default()?;
+    let (mut body, mut grants) = match call.request.body.trim_ascii() {
+        [] => Default::default(),
+        _ => read_body(&call)?,
+    };
     let parent = own_token(&call)?;
     if parent.id.is_identity() {
         let detail = "a session from single sign-on cannot mint tokens; use the session itself, or ask an admin for a token";
@@ -189,6 +226,9 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     body.roles.get_or_insert_with(|| given.roles.clone());
     body.tenants = body.tenants.or_else(|| given.tenants.clone());
     body.queues = body.queues.or_else(|| given.queues.clone());
+    let inherited = shown_with_grants(&parent).added;
+    grants.collections = grants.collections.or(inherited.collections);
+    grants.providers = grants.providers.or(inherited.providers);
     let life = Millis(defaults::MINTED_LIFE_MS);
     body.expires_in.get_or_insert(wire::Span(life));
     let drawn = || format!("{}.{:08x}", parent.id, api.runtime.random_u64() >> 32);
@@ -196,9 +236,10 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut issues = Issues::default();
     let name = name_of(&mut issues, Some(&name));
     let mut spec = asked(&mut issues, body, api.leader.now());
+    grant(&mut issues, grants, &mut spec);
     let name = issues.finish_with(name)?;
     if !is_within(&spec, given) {
-        let detail = "a derived token cannot have more roles, tenants or queues than its parent, and can read payloads only if its parent can";
+        let detail = "a derived token cannot have more roles, tenants, queues, collections or providers than its parent, and can read payloads only if its parent can";
         return Err(Error::new(Code::Forbidden, detail));
     }
     // The parent may have been rotated while this request waited.
@@ -229,12 +270,15 @@ fn secret_end(api: &Api, call: &Call, token: &TokenId) -> Result<Option<Timestam
 /// Whether `child` allows nothing that `parent` does not.
 fn is_within(child: &TokenSpec, parent: &TokenSpec) -> bool {
     let is_admin = parent.roles.contains(&Role::Admin);
+    let is_whole = parent.tenants.is_none() && parent.queues.is_none();
     child
         .roles
         .iter()
         .all(|role| is_admin || parent.roles.contains(role))
         && is_subset(child.tenants.as_deref(), parent.tenants.as_deref())
         && is_subset(child.queues.as_deref(), parent.queues.as_deref())
+        && (is_whole || is_subset(Some(&child.collections), Some(&parent.collections)))
+        && (is_whole || is_subset(Some(&child.providers), Some(&parent.providers)))
         && (parent.sees_payloads || !child.sees_payloads)
 }
 
@@ -325,14 +369,14 @@ pub(super) async fn write(
         expect,
     });
     let done = api.administer(call, object, &purpose, command).await?;
-    let token = shown(&find(api, call, token.as_str())?);
+    let token = shown_with_grants(&find(api, call, token.as_str())?);
     // That of a dry run would open nothing.
     let secret = if call.rehearsal.is_some() {
         String::new()
     } else {
         secret
     };
-    let reply = Reply::json(201, &wire::NewToken { secret, token })?;
+    let reply = Reply::json(201, &serde_json::json!({"secret": secret, "token": token}))?;
     Ok(reply.at_index(done.index).with("cache-control", "no-store"))
 }
 
@@ -355,7 +399,10 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let now = api.leader.now();
     let resident = api.replica.resident();
     let live = resident.tokens.values().filter(|row| row.holds(now));
-    page_of(&query, live.map(|row| (row.id.as_str(), shown(row))))
+    page_of(
+        &query,
+        live.map(|row| (row.id.as_str(), shown_with_grants(row))),
+    )
 }
 
 fn own_token(call: &Call) -> Result<Arc<Token>, Error> {
@@ -364,7 +411,7 @@ fn own_token(call: &Call) -> Result<Arc<Token>, Error> {
 }
 
 async fn own(_: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Reply::json(200, &shown(own_token(&call)?.as_ref()))
+    Reply::json(200, &shown_with_grants(own_token(&call)?.as_ref()))
 }
 
 /// Whether a caller may end a token: an admin any, others their own and what they minted.

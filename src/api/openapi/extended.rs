@@ -13,6 +13,10 @@ pub(super) fn merge(schemas: &mut Map<String, Value>) {
     add::<wire::Plan, wire::PlanHealth>(schemas);
     add::<wire::ProviderJob, wire::ProviderJobAdded>(schemas);
     add::<wire::ResourceHealth, wire::ResourceHealthAdded>(schemas);
+    add::<wire::CreateToken, wire::TokenGrants>(schemas);
+    add::<wire::PolicyRules, wire::PolicyRulesAdded>(schemas);
+    add::<wire::PolicyScope, wire::PolicyScopeAdded>(schemas);
+    add::<wire::Token, wire::TokenGrants>(schemas);
     add::<wire::QueueStats, wire::QueueStatsAdded>(schemas);
 }
 

@@ -52,6 +52,12 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
     ("TestPolicy", TEST, "{}", ""),
     ("PolicyRules", TEST, RULES, "/spec/rules"),
     ("Approvers", TEST, RULES, "/spec/rules/approvers"),
+    (
+        "PolicyWaves",
+        TEST,
+        r#"{"spec":{"rules":{"waves":{}}}}"#,
+        "/spec/rules/waves",
+    ),
     ("CreateToken", "/v1/tokens", "{}", ""),
     (
         "DeadLetterChoice",

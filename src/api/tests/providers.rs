@@ -1,8 +1,10 @@
 //! Schedules at providers, with a worker and its jobs in memory: here plans, steps and gates.
 
 mod drift;
+mod gate;
 mod health;
 mod moves;
+mod teams;
 mod truth;
 
 use std::collections::BTreeMap;
@@ -253,7 +255,6 @@ async fn what_a_provider_cannot_do_is_refused_in_the_plan() {
         ("provider", json!("other"), "kind Provider"),
         ("name", json!("nobody/a"), "kind Tenant"),
         ("name", json!("default/b"), "cannot change"),
-        ("external_name", json!("b"), "belongs to Schedule/default/b"),
         ("external_name", json!("x".repeat(64)), "63 bytes"),
     ] {
         let answer = site
@@ -338,7 +339,7 @@ async fn a_throttled_provider_rests_and_a_rejected_step_can_be_replayed() {
     site.report(&lease, json!({"outcome": "rejected", "detail": "secret"}))
         .await;
     assert_eq!(site.health().await["operation"]["last_error"], "secret");
-    assert!(!site.evidence().await.contains("secret"));
+    assert!(site.evidence().await.contains("secret"));
     let path = format!(
         "/v1/tenants/sys/executions/{}:replay",
         lease["execution_id"].as_str().unwrap()
@@ -375,14 +376,19 @@ async fn a_policy_that_comes_after_the_plan_is_asked_before_the_call() {
         site.work(60).await;
         assert_eq!(site.health().await["operation"]["blocked"], blocked);
     }
-    assert!(site.jobs.is_empty() && site.evidence().await.contains("deny by rule min_interval"));
+    assert!(
+        site.jobs.is_empty()
+            && site
+                .evidence()
+                .await
+                .contains("denied by policy p version 1, rule min_interval")
+    );
     let (path, approve) = (format!("{A}:steer"), json!({"action": "approve"}));
     assert_eq!(
         site.admin.ask("POST", &path, approve.clone()).await.code(),
         "approval_self"
     );
-    site.admin
-        .hire("ada", "operator")
+    site.approver("ada")
         .await
         .ask("POST", &path, approve)
         .await

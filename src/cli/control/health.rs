@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use super::repairing::{self, Targets};
 use super::shown::{self, Form};
 use super::waiting::Wait;
 use super::{applied, coded};
@@ -12,8 +13,8 @@ use crate::output::Output;
 use crate::paging::{self, PageArgs};
 use punctual_client::{AuditFilter, Client, DriftFilter};
 use punctual_wire::{
-    AuditRecord, FullHealth, Instant, ResourceAction, ResourceHealth, ResourceOperation,
-    SteerResource, StepStatus, SyncState,
+    AuditRecord, AuditRecordAdded, Extended, FullHealth, Instant, OperationRecord, ResourceAction,
+    ResourceHealth, ResourceOperation, SteerResource, StepStatus, SyncState,
 };
 
 #[derive(Debug, Args)]
@@ -56,8 +57,14 @@ pub(crate) enum Drift {
     },
     /// Show how a resource differs from its manifest.
     Show(Which),
-    /// Restore a job to match its manifest, or retry a failed operation.
-    Fix(Steering),
+    /// Restore jobs to match their manifests, or retry failed operations. Policies apply as they do to a plan.
+    #[command(after_help = super::CODES)]
+    Fix {
+        #[command(flatten)]
+        targets: Targets,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Create a plan that makes the observed state the resource's next version.
     #[command(after_help = super::CODES)]
     Accept {
@@ -95,8 +102,15 @@ pub(crate) enum Health {
         #[command(flatten)]
         page: PageArgs,
     },
-    /// Check a resource's job at its provider now.
-    Reconcile(Steering),
+    /// List a resource's operations at its provider, newest first.
+    Operations {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Check the jobs of a resource, a collection or a provider now.
+    Reconcile(Targets),
     /// Stop sending changes to a resource's provider. Its job keeps running, and drift is still recorded.
     Pause {
         #[command(flatten)]
@@ -107,7 +121,7 @@ pub(crate) enum Health {
     },
     /// Resume sending changes to a resource's provider.
     Resume(Steering),
-    /// Approve an operation that a newer policy has blocked.
+    /// Approve a repair or another operation that a policy holds.
     Approve(Steering),
     /// Reverse a move that is in progress.
     Undo(Steering),
@@ -120,7 +134,7 @@ impl Drift {
         match self {
             Self::List { selection, sync } => selection.list(sync.as_deref(), client, output).await,
             Self::Show(which) => which.show(client, output).await,
-            Self::Fix(it) => it.steer(ResourceAction::Repair, None, client, output).await,
+            Self::Fix { targets, wait } => targets.fix(&wait, client, output).await,
             Self::Accept { which, wait } => {
                 which.accept(&wait, client, output).await.map_err(coded)
             }
@@ -154,7 +168,10 @@ impl Health {
                 };
             }
             Self::Evidence { which, page } => return which.evidence(page, client, output).await,
-            Self::Reconcile(it) => (it, ResourceAction::Reconcile, None),
+            Self::Operations { which, page } => {
+                return which.operations(page, client, output).await;
+            }
+            Self::Reconcile(targets) => return targets.reconcile(client, output).await,
             Self::Pause { steering, until } => (steering, ResourceAction::Pause, *until),
             Self::Resume(it) => (it, ResourceAction::Resume, None),
             Self::Approve(it) => (it, ResourceAction::Approve, None),
@@ -178,9 +195,7 @@ impl Steering {
             until,
             reason: self.reason.clone(),
         };
-        let answer = client.steer_resource(&self.which.resource, &body).await?;
-        output.answer(&answer, |it| record(it, output));
-        Ok(Code::Ok)
+        repairing::steer(&self.which.resource, &body, client, output).await
     }
 }
 
@@ -233,10 +248,41 @@ impl Which {
     }
 
     async fn accept(&self, wait: &Wait, client: &Client, output: &Output) -> Result<Code, Failure> {
-        let plan = applied(client.accept_drift(&self.resource).await?.value, client).await?;
+        let plan = applied(
+            client.accept_drift(&self.resource).await?.value,
+            wait,
+            client,
+        )
+        .await?;
         let code = wait.told(&plan, Form::Text, client, output).await?;
         output.note("make the same change in the manifest, or the next apply will undo it");
         Ok(code)
+    }
+
+    async fn operations(
+        &self,
+        page: &PageArgs,
+        client: &Client,
+        output: &Output,
+    ) -> Result<Code, Failure> {
+        let fetch = |size, cursor: Option<String>| async move {
+            client
+                .list_resource_operations(&self.resource, Some(size), cursor.as_deref())
+                .await
+        };
+        let row = |it: &OperationRecord| {
+            vec![
+                it.operation_id.clone(),
+                it.created_at.to_string(),
+                it.purpose.as_str().to_owned(),
+                it.resource_version.to_string(),
+                it.status.as_str().to_owned(),
+                it.author.clone(),
+            ]
+        };
+        let headings = ["OPERATION", "AT", "PURPOSE", "VERSION", "STATUS", "BY"];
+        paging::list(page, output, &headings, fetch, row).await?;
+        Ok(Code::Ok)
     }
 
     async fn evidence(
@@ -252,14 +298,15 @@ impl Which {
                 cursor,
                 ..AuditFilter::default()
             };
-            async move { client.list_audit(&filter).await }
+            async move { client.list_audit_extended(&filter).await }
         };
-        let row = |it: &AuditRecord| {
+        let row = |record: &Extended<AuditRecord, AuditRecordAdded>| {
+            let it = &record.base;
             vec![
                 it.at.to_string(),
                 it.actor.clone(),
                 it.action.clone(),
-                it.reason.clone().unwrap_or_default(),
+                crate::audit::explanation(record),
             ]
         };
         paging::list(page, output, &["AT", "WHO", "WHAT", "DETAIL"], fetch, row).await?;
@@ -288,7 +335,7 @@ fn operation_facts(it: &ResourceOperation) -> [(&'static str, String); 8] {
     ]
 }
 
-fn record(it: &ResourceHealth, output: &Output) {
+pub(super) fn record(it: &ResourceHealth, output: &Output) {
     record_as(it, it.sync.as_str(), output);
 }
 

@@ -13,7 +13,7 @@ use crate::output::Output;
 use crate::paging::{self, PageArgs};
 use punctual_client::{Answer, Client, Error};
 use punctual_wire::{
-    Extended, Page, Plan, PlanHealth, PolicyVersion, ResourceKind, ResourceSpec, TestPolicy,
+    Extended, Page, Plan, PlanDecision, PlanHealth, PolicyVersion, ResourceKind, ResourceSpec,
 };
 
 /// Every item of a list.
@@ -51,6 +51,14 @@ pub(crate) enum Plans {
         /// Format of the plan.
         #[arg(long, value_enum, default_value_t)]
         format: Form,
+    },
+    /// Lift the rejection of a plan, or let a plan continue that a failed wave has stopped.
+    Reopen {
+        /// Plan id or hash.
+        plan: String,
+        /// Reason, recorded in the audit log.
+        #[arg(long, short = 'm', value_name = "TEXT")]
+        reason: Option<String>,
     },
 }
 
@@ -90,6 +98,15 @@ impl Plans {
                 )
                 .await?;
             }
+            Self::Reopen { plan, reason } => {
+                let body = PlanDecision {
+                    plan_hash: client.get_plan(plan).await?.value.plan_hash,
+                    reason: reason.clone(),
+                };
+                output.answer(&client.reopen_plan(&body).await?, |plan| {
+                    output.line(&shown::status(plan))
+                });
+            }
             Self::Get { plan, format } => {
                 let Extended {
                     base: plan,
@@ -122,7 +139,7 @@ pub(crate) enum Resources {
         /// Resource kind and name, such as Schedule/billing/close-day.
         resource: String,
     },
-    /// List the versions of a resource, newest first.
+    /// List the versions of a resource, newest first, also after it was deleted.
     History {
         /// Resource kind and name, such as Schedule/billing/close-day.
         resource: String,
@@ -260,23 +277,22 @@ async fn test(
             file.display()
         )));
     };
-    let body = TestPolicy {
-        spec: policy.spec.parse().unwrap_or_default(),
-        last,
-    };
-    output.answer(&client.test_policy(&body).await?, |tested| {
-        let rows = tested.plans.iter().flat_map(|plan| {
-            let said = plan
-                .findings
-                .iter()
-                .map(shown::finding)
-                .chain(plan.findings.is_empty().then(|| "passes".to_owned()));
-            said.map(|text| vec![plan.plan_id.clone(), plan.collection.clone(), text])
-        });
-        output.table(
-            &["PLAN", "COLLECTION", "FINDING"],
-            &rows.collect::<Vec<_>>(),
-        );
-    });
+    output.answer(
+        &client.test_policy_spec(&policy.spec, last).await?,
+        |tested| {
+            let rows = tested.plans.iter().flat_map(|plan| {
+                let said = plan
+                    .findings
+                    .iter()
+                    .map(shown::finding)
+                    .chain(plan.findings.is_empty().then(|| "passes".to_owned()));
+                said.map(|text| vec![plan.plan_id.clone(), plan.collection.clone(), text])
+            });
+            output.table(
+                &["PLAN", "COLLECTION", "FINDING"],
+                &rows.collect::<Vec<_>>(),
+            );
+        },
+    );
     Ok(())
 }

@@ -12,6 +12,7 @@ mod health;
 mod lists;
 mod moving;
 pub(super) mod providers;
+mod repairing;
 mod shown;
 mod waiting;
 
@@ -74,7 +75,7 @@ pub(super) enum Verb {
     },
     /// Approve a plan.
     Approve(Deciding),
-    /// Reject a plan.
+    /// Reject a plan. Its changes cannot be applied until `plans reopen` lifts the rejection.
     Reject(Deciding),
     /// Undo a plan, or restore an earlier version of a resource. The undone version cannot be applied again without
     /// --unpin.
@@ -180,7 +181,7 @@ impl Rollback {
         if self.dry_run {
             return Ok(previewed(&plan, output));
         }
-        let plan = applied(plan, client).await?;
+        let plan = applied(plan, &self.wait, client).await?;
         self.wait.told(&plan, Form::Text, client, output).await
     }
 }
@@ -276,13 +277,13 @@ impl Planning {
         output: &Output,
     ) -> Result<Code, Failure> {
         let plan = match hash {
-            None => applied(self.plan(client, false, output).await?, client).await?,
+            None => applied(self.plan(client, false, output).await?, wait, client).await?,
             Some(hash) => {
                 if self.dir.is_some() && !self.gives(&hash, client, output).await? {
                     let why = "the manifests no longer give this plan; run `punctual plan` again and review the new plan";
                     return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
                 }
-                carry_out(hash, client).await?
+                carry_out(hash, wait, client).await?
             }
         };
         wait.report(&plan, (self.format, Scope::Collection), client, output)
@@ -290,27 +291,35 @@ impl Planning {
     }
 }
 
-async fn carry_out(plan_hash: String, client: &Client) -> Result<Plan, Error> {
+/// Applies a plan until it ends, or until one wave has taken longer than `wait`.
+async fn carry_out(plan_hash: String, wait: &Wait, client: &Client) -> Result<Plan, Error> {
     let body = PlanDecision {
         plan_hash,
         reason: None,
     };
+    let (mut reached, mut since) = (0, tokio::time::Instant::now());
     loop {
         let plan = client.apply_plan(&body).await?.value;
-        if plan.status != PlanStatus::Applying {
+        let has_advanced = plan.applied_count > reached;
+        if has_advanced {
+            (reached, since) = (plan.applied_count, tokio::time::Instant::now());
+        }
+        // An approved plan that did not begin waits for a wave of the plan that it continues.
+        let goes_on = matches!(plan.status, PlanStatus::Applying | PlanStatus::Approved);
+        if !goes_on || (!has_advanced && since.elapsed() >= wait.wait.0.to_duration()) {
             return Ok(plan);
         }
     }
 }
 
 /// A new plan, applied unless its status says why not.
-async fn applied(plan: Plan, client: &Client) -> Result<Plan, Error> {
+async fn applied(plan: Plan, wait: &Wait, client: &Client) -> Result<Plan, Error> {
     match plan.status {
         // A closed window is no failure of `plan`, and is one of `apply`: the server says so.
         PlanStatus::Approved | PlanStatus::AwaitingWindow => Ok(Plan {
             changes: plan.changes,
             kept: plan.kept,
-            ..carry_out(plan.plan_hash, client).await?
+            ..carry_out(plan.plan_hash, wait, client).await?
         }),
         _ => Ok(plan),
     }

@@ -221,7 +221,12 @@ impl Move {
             return Ok(previewed(&plan, output));
         }
         self.wait
-            .told(&applied(plan, client).await?, Form::Text, client, output)
+            .told(
+                &applied(plan, &self.wait, client).await?,
+                Form::Text,
+                client,
+                output,
+            )
             .await
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Wait {
         default_value = "3m",
         env = "PUNCTUAL_APPLY_WAIT"
     )]
-    wait: Span,
+    pub(super) wait: Span,
 }
 
 /// Which resources decide the exit code.

@@ -10,7 +10,7 @@ use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::cancel;
 use crate::context::Context;
 use crate::desired::freeze::spec_hash;
-use crate::desired::steps::Machine;
+use crate::desired::steps::{Machine, is_held};
 use crate::executions::{self, NewExecution};
 use crate::prefetch::Rows;
 use crate::resident::Resident;
@@ -36,7 +36,15 @@ use punctual_store::keys::control as keys;
 /// Priority of unknown outcomes and of moves. Plans come next, drift last.
 pub(super) const URGENT: u8 = 9;
 
-fn owner_of(context: &Context<'_>, name: &ResourceName) -> TenantNo {
+/// The state machine of `row` for the current command.
+pub(super) fn machine<'a>(context: &Context<'_>, row: &'a mut Reconciliation) -> Machine<'a> {
+    Machine {
+        level: context.state.cluster.level(),
+        ..Machine::new(row, context.now, context.token)
+    }
+}
+
+pub(super) fn owner_of(context: &Context<'_>, name: &ResourceName) -> TenantNo {
     name.tenant()
         .and_then(|tenant| context.state.tenant_numbers.get(tenant).copied())
         .unwrap_or(NO_TENANT)
@@ -85,7 +93,7 @@ pub(super) fn intend(
         &spec.desired
     }
     .clone();
-    let mut machine = Machine::new(&mut row, context.now, context.token);
+    let mut machine = machine(context, &mut row);
     machine.intend(spec, plan, action, soak);
     dispatch(context, machine.row, false)?;
     store(context, machine)
@@ -181,12 +189,15 @@ pub(super) fn dispatch(
 /// Writes the row, its evidence, its names, and what it means for the resource.
 pub(super) fn store(context: &mut Context<'_>, machine: Machine<'_>) -> Result<(), Fault> {
     let Machine { row, evidence, .. } = machine;
-    let (tenant, reason) = (owner_of(context, &row.name), context.caller.reason.take());
-    for (action, text) in evidence {
-        context.caller.reason = Some(text);
-        context.audit(tenant, action, row.name.to_string())?;
+    let tenant = owner_of(context, &row.name);
+    for (action, note) in evidence {
+        context.audit_note(
+            tenant,
+            (action, row.name.to_string()),
+            note.text,
+            note.detail,
+        )?;
     }
-    context.caller.reason = reason;
     let former = Registry(&context.txn)
         .reconciliation(&row.name)?
         .unwrap_or_default();
@@ -228,9 +239,9 @@ fn reflect(context: &mut Context<'_>, row: &Reconciliation) -> Result<(), Fault>
         resources::forget(context, &mut state, &spec, action)?;
         return context.put(Family::Live, vec![keys::STATE], &state);
     }
-    let waiting = row
-        .drift
-        .filter(|(kind, class, _)| *class == DriftClass::Approval && *kind != DriftKind::Duplicate);
+    let waiting = row.drift.filter(|(kind, class, _)| {
+        (*class == DriftClass::Approval || is_held(row)) && *kind != DriftKind::Duplicate
+    });
     let drift = waiting.map(|(kind, _, at)| Signed {
         by: spec.desired.provider.clone(),
         at,
@@ -318,7 +329,7 @@ impl Apply for SteerResource {
         {
             return Ok(Outcome::Done);
         }
-        let mut machine = Machine::new(&mut row, context.now, context.token);
+        let mut machine = machine(context, &mut row);
         if let Err(refusal) = machine.steer(self) {
             return Err(refusal.into());
         }

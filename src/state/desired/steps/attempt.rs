@@ -3,7 +3,6 @@
 
 use super::Machine;
 use crate::desired::drift;
-use crate::desired::freeze::hash;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::provider::{StepAid, StepObservation};
 use punctual_model::control::ControlState;
@@ -65,10 +64,6 @@ pub fn cut_after(
         .and_then(|job| job.last_run_at)
         .filter(|at| *at <= clock.plus(SKEW));
     cut.map(|cut| cut.max(run.unwrap_or(cut)))
-}
-
-pub(super) fn digest(job: Option<&ObservedJob>) -> String {
-    job.map_or("absent".to_owned(), drift::observed_hash)
 }
 
 const fn is_refusal(outcome: Option<SendOutcome>) -> bool {
@@ -157,14 +152,8 @@ impl Machine<'_> {
             return;
         };
         sent.outcome = Some(outcome);
-        let request = seen.request_id.as_deref().unwrap_or("unnamed");
-        let text = format!(
-            "{}, token {}, request {request}, answer {}",
-            outcome.as_str(),
-            sent.token,
-            hash(&seen.detail)
-        );
-        self.note("step.sent", &text);
+        let token = sent.token.clone();
+        self.note_sent(outcome, &token, seen);
         if outcome != SendOutcome::Unknown {
             attempt.flights.calls.remove(&self.row.owner);
         }
@@ -262,14 +251,8 @@ impl Machine<'_> {
     /// What follows from a call that had no effect; an error ends the attempt.
     fn unapplied(&mut self, attempt: &Attempt<'_>, sent: &SentMutation) -> Result<(), Next> {
         let job = attempt.seen.job.as_ref();
-        self.note(
-            "step.unapplied",
-            &format!(
-                "no effect observed, token {}, after {}",
-                sent.token,
-                digest(job)
-            ),
-        );
+        let what = format!("no effect observed, token {}", sent.token);
+        self.note("step.unapplied", &self.observed_after(&what, job));
         if is_refusal(sent.outcome) {
             self.row.subject_mut().fenced = sent.fenced_before;
         }
@@ -387,7 +370,7 @@ impl Machine<'_> {
             Some(_) => "answer lost, effect observed",
             None => "already as desired",
         };
-        self.advance(&format!("{how}, after {}", digest(job)));
+        self.advance(&self.observed_after(how, job));
         if step == Put {
             self.compare(job);
         }
@@ -431,7 +414,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn fail(&mut self, why: &str) -> Next {
-        self.note("step.failed", why);
+        self.note_with("step.failed", why, self.row.checkpoint.last_error.clone());
         self.row
             .checkpoint
             .last_error

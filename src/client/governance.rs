@@ -1,0 +1,76 @@
+//! Requests for reopening plans, bulk repairs, earlier operations and tokens with grants. They fail as [`Client::call`] does.
+
+use std::time::Duration;
+
+use super::lists::paged;
+use super::{Answer, Call, Client, Error, segment};
+use punctual_wire::{
+    CreateToken, Extended, FixDrift, Json, NewToken, OperationRecord, Page, Plan, PlanDecision,
+    TestedPlans, TokenGrants,
+};
+
+/// Added to the timeouts, because the largest plans take seconds.
+const WORK: Duration = Duration::from_secs(20);
+
+#[derive(serde::Serialize)]
+struct TestSpec<'a> {
+    spec: &'a Json,
+    last: Option<u32>,
+}
+
+impl Client {
+    /// Lifts the rejection of the plan with this hash.
+    pub async fn reopen_plan(&self, body: &PlanDecision) -> Result<Answer<Plan>, Error> {
+        let path = format!("/v1/plans/{}:reopen", segment(&body.plan_hash));
+        self.call(Call::repeatable_post(path).json(body)?).await
+    }
+
+    /// Stores a plan that repairs the drifted and failed resources of a collection. No object changes.
+    pub async fn fix_drift(
+        &self,
+        body: &FixDrift,
+        reason: Option<&str>,
+    ) -> Result<Answer<Plan>, Error> {
+        let call = Call::repeatable_post("/v1/drift:fix").json(body)?;
+        self.call(call.query("reason", reason).waiting(WORK)).await
+    }
+
+    /// One page of a resource's operations at its provider, newest first.
+    pub async fn list_resource_operations(
+        &self,
+        resource: &str,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<OperationRecord>>, Error> {
+        let path = format!("/v1/resources/{}/operations", segment(resource));
+        self.call(paged(path, page_size, cursor)).await
+    }
+
+    /// [`Client::test_policy`] for the `spec` of a manifest, which can also have `waves` and `operations`.
+    pub async fn test_policy_spec(
+        &self,
+        spec: &Json,
+        last: Option<u32>,
+    ) -> Result<Answer<TestedPlans>, Error> {
+        let call = Call::repeatable_post("/v1/policies:test").json(&TestSpec { spec, last })?;
+        self.call(call.waiting(WORK)).await
+    }
+
+    /// [`Client::create_token`] with granted collections and providers.
+    pub async fn create_token_extended(
+        &self,
+        body: &Extended<CreateToken, TokenGrants>,
+    ) -> Result<Answer<NewToken>, Error> {
+        self.call(Call::repeatable_post("/v1/tokens").json(body)?)
+            .await
+    }
+
+    /// [`Client::mint_token`] with granted collections and providers.
+    pub async fn mint_token_extended(
+        &self,
+        body: &Extended<CreateToken, TokenGrants>,
+    ) -> Result<Answer<NewToken>, Error> {
+        self.call(Call::repeatable_post("/v1/tokens:mint").json(body)?)
+            .await
+    }
+}
