@@ -62,6 +62,7 @@ mod foreign;
 mod health;
 mod leases;
 mod lenient;
+mod governance;
 mod lists;
 mod logs;
 mod operations;
