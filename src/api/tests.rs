@@ -38,6 +38,7 @@ mod heavy;
 mod history;
 mod http_calls;
 mod isolation;
+mod label_index;
 mod logs;
 mod malformed;
 mod metrics;

@@ -75,6 +75,7 @@ bounds! {
     LABELS: 0 ..= 32 "items", "Labels, and requirements, of one object.";
     LABEL_KEY_BYTES: 1 ..= 63 "bytes", "Key of a label.";
     LABEL_VALUE_BYTES: 0 ..= 255 "bytes", "Value of a label.";
+    INDEXED_LABELS: 0 ..= 4 "items", "Labels that one tenant indexes.";
     PRIORITY: 0 ..= 9 "items", "Priority; 9 is highest.";
     MAX_ATTEMPTS: 1 ..= 100_000 "items", "Attempts of an execution.";
     BACKOFF_MS: 0 ..= 2_592_000_000 "ms", "Delay between attempts.";
@@ -279,6 +280,7 @@ fields! {
     }
     DeadLetterChoice { execution_ids: BATCH_ITEMS, }
     DeadLetterLimit { max: DEAD_LETTERS_KEPT, }
+    IndexedLabels { labels: INDEXED_LABELS, }
     FailItem { retry_in_ms: BACKOFF_MS, }
     FailLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
     Feed { retention: RETENTION_MS, }

@@ -13,7 +13,7 @@ use super::output::Output;
 use super::paging::{self, PageArgs};
 use super::settings::{self, Write};
 use punctual_client::Client;
-use punctual_wire::{Span, Tenant};
+use punctual_wire::{IndexedLabels, Span, Tenant};
 
 /// Verbs of `tenant`. The option --tenant of other commands names the one that they work in.
 #[derive(Debug, Subcommand)]
@@ -32,6 +32,17 @@ pub(super) enum Verb {
     Get {
         /// Tenant name.
         name: String,
+    },
+    /// Show or set the labels that are indexed, so that searches by them are fast.
+    IndexLabels {
+        /// Tenant name.
+        name: String,
+        /// Names of up to four labels. They replace the current ones. Without any, the current ones are shown.
+        #[arg(value_name = "LABEL")]
+        labels: Vec<String>,
+        /// Remove all of the tenant's label indexes.
+        #[arg(long, conflicts_with = "labels")]
+        none: bool,
     },
     /// List tenants.
     List(PageArgs),
@@ -124,6 +135,13 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.get_tenant(&name).await?;
             output.answer(&answer, |tenant| show(tenant, output));
         }
+        Verb::IndexLabels { name, labels, none } => {
+            let answer = match none || !labels.is_empty() {
+                true => client.put_indexed_labels(&name, labels).await?,
+                false => client.get_indexed_labels(&name).await?,
+            };
+            output.answer(&answer, |indexed| show_indexed(indexed, output));
+        }
         Verb::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_tenants(Some(size), cursor.as_deref()).await
@@ -195,6 +213,18 @@ async fn delete(delete: &Delete, client: &Client, output: &Output) -> Result<(),
         ));
     });
     Ok(())
+}
+
+fn show_indexed(indexed: &IndexedLabels, output: &Output) {
+    if indexed.labels.is_empty() {
+        output.line("no labels are indexed");
+    }
+    for label in &indexed.labels {
+        output.line(&match indexed.building.contains(label) {
+            true => format!("{label}: existing executions are being indexed"),
+            false => format!("{label}: indexed"),
+        });
+    }
 }
 
 fn state(tenant: &Tenant) -> &'static str {

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::lists::paged;
 use super::{Answer, Call, Client, Error, Method, segment};
-use punctual_wire::{Operation, Page, Pause, Span, Tenant};
+use punctual_wire::{IndexedLabels, Operation, Page, Pause, Span, Tenant};
 
 fn tenant_path(tenant: &str, rest: &str) -> String {
     format!("/v1/tenants/{}{rest}", segment(tenant))
@@ -60,6 +60,32 @@ impl Client {
         cursor: Option<&str>,
     ) -> Result<Answer<Page<Tenant>>, Error> {
         self.call(paged("/v1/tenants", page_size, cursor)).await
+    }
+
+    /// Sets the labels that a tenant indexes for fast searches.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `tenant_not_found`; 422 `invalid_request` for too many labels or an invalid name.
+    pub async fn put_indexed_labels(
+        &self,
+        tenant: &str,
+        labels: Vec<String>,
+    ) -> Result<Answer<IndexedLabels>, Error> {
+        let path = tenant_path(tenant, "/indexed-labels");
+        self.call(Self::with_body(
+            Method::Put,
+            path,
+            &IndexedLabels::new(labels),
+        )?)
+        .await
+    }
+
+    /// The labels that a tenant indexes.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `tenant_not_found`.
+    pub async fn get_indexed_labels(&self, tenant: &str) -> Result<Answer<IndexedLabels>, Error> {
+        self.read(tenant_path(tenant, "/indexed-labels")).await
     }
 
     /// Pauses a tenant (nothing of it fires or is leased until it is resumed, or until `body.until`), or ends the pause.

@@ -42,6 +42,7 @@ use crate::figures::LeaderMetric;
 use crate::firing::{Firing, Task};
 use crate::handle::Shared;
 use crate::inbox::Reply;
+use crate::label_index::LabelIndexer;
 use crate::office::bulk::Pace;
 use crate::office::parked::FreeSlots;
 use crate::proposer::{Lanes, Queued};
@@ -264,6 +265,7 @@ pub(super) struct Office {
     /// When the sweep of logs runs next, and where it continues.
     next_logs: (Instant, crate::sweeps::logs::Cursors),
     sweeping: bool,
+    label_indexer: LabelIndexer,
     next_pause_end: Option<Timestamp>,
     pace: Pace,
     /// Parked work may be waiting although its key has free slots (a limit rose, or office changed in between).
@@ -329,6 +331,7 @@ impl Office {
             pace: Pace::new(),
             promoting: true,
             next_promotion: begin,
+            label_indexer: LabelIndexer::default(),
         })
     }
 

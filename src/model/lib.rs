@@ -26,6 +26,7 @@ pub mod due;
 pub mod execution;
 pub mod feed;
 pub mod history;
+pub mod label_index;
 pub mod lease;
 pub mod log;
 pub mod notice;

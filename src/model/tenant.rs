@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::label_index::LabelIndex;
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueRetention;
 use punctual_base::ids::{OperationId, Revision, TenantId};
@@ -55,6 +56,8 @@ pub struct Tenant {
     pub rate_tat_ns: u64,
     /// The operation that is deleting it. Until that ends it is paused, and nobody changes it.
     pub deletion: Option<OperationId>,
+    /// The labels by which its executions can be found without a scan.
+    pub label_index: LabelIndex,
 }
 
 /// What a tenant uses. Kept by apply, written once an entry.

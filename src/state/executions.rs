@@ -18,6 +18,7 @@ use crate::context::{Context, Counted};
 use crate::dead_groups;
 use crate::dependencies;
 use crate::history::Place;
+use crate::label_index;
 use crate::operations;
 use crate::prefetch::Rows;
 use crate::quotas;
@@ -96,6 +97,7 @@ fn create_timed(
     store_apart(context, &mut execution)?;
     context.feed_execution("created", &execution, execution.cause.as_str());
     dependencies::link(context, &execution)?;
+    label_index::add(context, &execution, None);
     context.usage_mut(execution.tenant).open += 1;
     operations::note(context, execution.operation, |tally| tally.made += 1)?;
     place(context, &mut execution)?;
@@ -243,6 +245,7 @@ pub(super) fn erase_final(
         Family::History,
         keys::final_execution(class, bucket, tenant, id),
     );
+    label_index::remove(context, &done.execution, Some((class, bucket)));
     if done.execution.chosen_id {
         context.delete(Family::Keys, keys::pointer(id, tenant));
     }

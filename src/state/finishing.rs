@@ -14,6 +14,7 @@
 
 use crate::context::{Context, Counted};
 use crate::firing::overlap;
+use crate::label_index;
 use crate::notices::{self, alarm};
 use crate::{dead_groups, dependencies, history, operations, parking, schedules};
 use punctual_base::fault::Fault;
@@ -138,6 +139,8 @@ pub(super) fn conclude(
     let key = keys::final_execution(class, bucket, execution.tenant, &execution.id);
     context.put(Family::History, key, &done)?;
     crate::logs::expire_with(context, execution, (class, bucket))?;
+    label_index::remove(context, execution, None);
+    label_index::add(context, execution, Some((class, bucket)));
     let_go_of_keys(context, execution, place)?;
     dependencies::tell(context, execution)?;
     Ok(Ended {

@@ -48,6 +48,7 @@ mod expiry;
 mod finishing;
 mod firing;
 mod grants;
+mod label_index;
 mod lease_end;
 mod limits;
 mod notices;

@@ -17,6 +17,7 @@ mod executions;
 mod firing;
 mod generate;
 mod golden;
+mod label_index;
 mod leases;
 mod logs;
 mod notices;
@@ -180,6 +181,7 @@ impl Model {
             revision: Revision::default(),
             rate_tat_ns: 0,
             deletion: None,
+            label_index: Default::default(),
         };
         let queue = Queue {
             id: QueueId::new("default").expect("a name"),
@@ -333,6 +335,7 @@ impl Model {
     fn scope(&self, command: &Command) -> u32 {
         let name = match command {
             Command::Admin(AdminCommand::PutKey(c)) => &c.tenant,
+            Command::Admin(AdminCommand::PutIndexedLabels(c)) => &c.tenant,
             Command::Admin(AdminCommand::PutBrake(c)) => match &c.scope {
                 BrakeScope::Key { tenant, .. } => tenant,
                 _ => return 0,

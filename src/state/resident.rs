@@ -186,6 +186,7 @@ impl Resident {
                 revision: Revision::default(),
                 rate_tat_ns: 0,
                 deletion: None,
+                label_index: Default::default(),
             };
             self.insert_tenant(TenantNo::DEFAULT, row);
         }

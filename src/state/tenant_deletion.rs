@@ -11,6 +11,7 @@ use crate::apply::{Apply, NO_TENANT, Verdict};
 use crate::context::Context;
 use crate::control::Registry;
 use crate::history::{first_row, kept_range, past_its_tag};
+use crate::label_index;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::{audit, checks, dead_groups};
@@ -263,6 +264,7 @@ fn remove_history(
             if found.tag == keys::FINAL {
                 let done: FinalExecution = value::decode(&bytes)?;
                 dead_groups::leave(context, &done, (class, found.bucket))?;
+                label_index::remove(context, &done.execution, Some((class, found.bucket)));
                 crate::logs::discard(context, &done.execution, (class, found.bucket))?;
                 if done.execution.chosen_id {
                     context.delete(Family::Keys, keys::pointer(&done.execution.id, tenant));

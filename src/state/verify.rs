@@ -16,6 +16,7 @@
 mod control;
 mod executions;
 mod index;
+mod labels;
 mod logs;
 mod records;
 mod schedules;

@@ -6,10 +6,11 @@
 
 mod almanac;
 pub mod control;
+mod labels;
 mod logs;
 mod trails;
 
-pub use {almanac::*, logs::*, trails::*};
+pub use {almanac::*, labels::*, logs::*, trails::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};

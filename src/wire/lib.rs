@@ -58,6 +58,7 @@ mod health;
 pub mod http_call;
 #[cfg(any(feature = "cron", feature = "chrono", feature = "chrono-tz"))]
 mod in_process;
+mod label_index;
 mod lease;
 pub mod limits;
 mod logs;
@@ -112,6 +113,7 @@ pub use health::{
     ProviderJobAdded, ResourceHealthAdded, Severity, health_state,
 };
 pub use http_call::{HttpCall, HttpPayload};
+pub use label_index::IndexedLabels;
 pub use lease::{
     Claim, ClaimResult, CompleteItem, CompleteLeases, FailItem, FailLeases, Lease, LeaseRef,
     ReleaseItem, ReleaseLeases, RenewItem, RenewLeases, ReportAction, ReportItem, ReportLeases,

@@ -116,20 +116,28 @@ pub fn labels(
     issues.length(at, labels.len(), &limits::LABELS);
     for (name, value) in &labels {
         let place = at.key(name);
-        issues.length(&place, name.len(), &limits::LABEL_KEY_BYTES);
+        label_name(issues, &place, name);
         issues.length(&place, value.len(), &limits::LABEL_VALUE_BYTES);
-        if let Some(bad) = name.chars().chain(value.chars()).find(|c| c.is_control()) {
-            issues.add(
-                &place,
-                "invalid",
-                format!("has the control character {bad:?}"),
-            );
-        }
-        if name.contains('=') {
-            issues.add(&place, "invalid", "a label's name must not contain \"=\"");
+        if !name.contains(char::is_control) {
+            printable(issues, &place, value);
         }
     }
     labels
+}
+
+/// Checks the name of a label.
+pub fn label_name(issues: &mut Issues, at: &At<'_>, name: &str) {
+    issues.length(at, name.len(), &limits::LABEL_KEY_BYTES);
+    printable(issues, at, name);
+    if name.contains('=') {
+        issues.add(at, "invalid", "a label's name must not contain \"=\"");
+    }
+}
+
+fn printable(issues: &mut Issues, at: &At<'_>, text: &str) {
+    if let Some(bad) = text.chars().find(|c| c.is_control()) {
+        issues.add(at, "invalid", format!("has the control character {bad:?}"));
+    }
 }
 
 /// A pause, as answered.

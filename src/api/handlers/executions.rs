@@ -293,7 +293,8 @@ async fn list(
     states: Option<Vec<ExecutionState>>,
 ) -> Result<Reply, Error> {
     let tenant = call.tenant()?;
-    let (selection, search) = source::filters(&query, states)?;
+    let (selection, mut search) = source::filters(&query, states)?;
+    let label = selection.label.clone();
     let schedule = selection.schedule.clone();
     let (no, selector) = {
         let resident = api.replica.resident();
@@ -303,7 +304,8 @@ async fn list(
     };
     let rights = Arc::clone(&call.rights);
     let page = api.long_read(move |api| {
-        let listing = Listing::of(&api.replica);
+        let (listing, indexed_label) = source::listing_for(&api.replica, no, label);
+        search.indexed_label = indexed_label;
         let source = Source {
             listing: &listing,
             tenant: no,

@@ -13,6 +13,7 @@ pub mod explain;
 mod feed;
 mod forecast;
 pub mod kinds;
+mod label_index;
 pub mod leases;
 mod logs;
 mod moves;
@@ -66,6 +67,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Operate, throttles::routes()));
     rows.extend(needing(Right::Operate, brakes::routes()));
     rows.extend(needing(Right::Operate, tenants::routes()));
+    rows.extend(needing(Right::Operate, label_index::routes()));
     rows.push(tenant_deletion::route());
     rows.extend(needing(Right::Work, leases::routes()));
     rows.extend(logs::routes());

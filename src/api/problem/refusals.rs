@@ -183,6 +183,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         Quota::OpenExecutions | Quota::Operations => (Code::QuotaExceeded, "tenant"),
         Quota::MaxPending => (Code::QuotaExceeded, "queue"),
         Quota::Schedules | Quota::TenantCalendars => (Code::QuotaReached, "tenant"),
+        Quota::IndexedLabels => (Code::QuotaReached, "tenant"),
         Quota::Dependents => (Code::QuotaReached, "execution"),
         Quota::Tenants
         | Quota::Queues
@@ -210,6 +211,11 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
             format!(
                 "the token has minted {current} tokens, and the limit is {limit}; revoke some or let them expire"
             ),
+        ),
+        Quota::IndexedLabels => (
+            scope,
+            "the indexes of labels that you removed earlier are still being deleted; try again when that has finished"
+                .to_owned(),
         ),
         _ if limit < of_cluster => (
             "tenant",

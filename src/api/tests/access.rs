@@ -150,6 +150,8 @@ const MATRIX: &[(&str, &str)] = &[
     ("putQueueBrake", "oa!"),
     ("putQueueThrottle", "oa!"),
     ("putDeadLetterLimit", "oa!"),
+    ("putIndexedLabels", "oa"),
+    ("getIndexedLabels", "vpoa"),
     ("putSchedule", "poa"),
     ("putSchedules", "poa"),
     ("putTenant", "a"),

@@ -35,6 +35,11 @@ const EVERY: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/tenants/acme/throttle", RATE),
     ("PUT", "/v1/queues/q/throttle", RATE),
     ("PUT", "/v1/queues/q/dead-letter-limit", r#"{"max":5}"#),
+    (
+        "PUT",
+        "/v1/tenants/acme/indexed-labels",
+        r#"{"labels":["a"]}"#,
+    ),
     ("PUT", "/v1/kinds/other/throttle", RATE),
     ("PUT", "/v1/tenants/acme/keys/k/throttle", RATE),
     ("PUT", "/v1/queues/q/brake", "{}"),

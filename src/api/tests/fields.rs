@@ -197,6 +197,12 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         "{}",
         "",
     ),
+    (
+        "IndexedLabels",
+        "PUT /v1/tenants/default/indexed-labels",
+        "{}",
+        "",
+    ),
     ("Timeouts", SCHEDULES, r#"{"timeouts":{}}"#, "/timeouts"),
     ("Unique", EXECUTIONS, r#"{"unique":{}}"#, "/unique"),
 ];

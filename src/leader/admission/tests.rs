@@ -56,6 +56,7 @@ impl Bench {
                 revision: punctual_base::ids::Revision::default(),
                 rate_tat_ns: 0,
                 deletion: None,
+                label_index: Default::default(),
             };
             resident.insert_tenant(TenantNo(no), tenant);
         }

@@ -53,6 +53,7 @@ impl Office {
         self.expire();
         self.lift_pauses();
         self.promote_parked();
+        self.index_labels();
         self.show_gauges();
     }
 
@@ -207,6 +208,19 @@ impl Office {
         }
     }
 
+    fn index_labels(&mut self) {
+        let now = Instant::now();
+        if !self.label_indexer.is_due(now) {
+            return;
+        }
+        let step = self
+            .label_indexer
+            .step(&self.shared.replica.resident(), now);
+        if let Some(step) = step {
+            self.push_urgent(step.into(), Origin::Nobody);
+        }
+    }
+
     /// Answers those who wait until what is due is decided.
     pub(super) fn tell_caught_up(&mut self) {
         if self.catching_up.is_empty() || !self.has_caught_up() {
@@ -353,6 +367,7 @@ impl Office {
             self.lanes.gathering.until(),
             self.pace.next_look(),
             self.replanning.next_look(),
+            self.label_indexer.next_look(),
         ];
         for at in others {
             look(at.unwrap_or(now + BEAT));

@@ -9,6 +9,7 @@ use crate::brake::{BrakeScope, BrakeSpec};
 use crate::cluster::BackupAttempt;
 use crate::command::Expect;
 use crate::due::Level;
+pub use crate::label_index::{AdvanceLabelIndex, PutIndexedLabels};
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
 use crate::tenant::TenantSpec;
@@ -47,6 +48,10 @@ pub enum AdminCommand {
     PutLogLimit(crate::log::PutLogLimit),
     /// Deletes expired logs.
     DeleteLogs(crate::log::DeleteLogs),
+    /// Sets the labels that a tenant indexes.
+    PutIndexedLabels(PutIndexedLabels),
+    /// Continues to build or drop a tenant's label indexes.
+    AdvanceLabelIndex(AdvanceLabelIndex),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
     /// Lets parked work take the free slots of its key.

@@ -226,6 +226,8 @@ macro_rules! commands {
             151, 1: Admin(AdminCommand::MaintainDeadLetters(MaintainDeadLetters));
             240, 1: Admin(AdminCommand::PutLogLimit(PutLogLimit));
             241, 1: Admin(AdminCommand::DeleteLogs(DeleteLogs));
+            230, 1: Admin(AdminCommand::PutIndexedLabels(PutIndexedLabels));
+            231, 1: Admin(AdminCommand::AdvanceLabelIndex(AdvanceLabelIndex));
             7, 1: Admin(AdminCommand::PutKey(PutKey));
             120, 1: Admin(AdminCommand::PromoteParked(PromoteParked));
             121, 1: Admin(AdminCommand::PutThrottle(PutThrottle));

@@ -304,6 +304,8 @@ pub enum Quota {
     Policies,
     /// Throttles and ramps in the cluster.
     Throttles,
+    /// Labels of a tenant that are indexed, or whose index is still being removed.
+    IndexedLabels,
 }
 
 impl Quota {
@@ -326,6 +328,7 @@ impl Quota {
             Self::Dependents => "dependents_max",
             Self::Brakes => "brakes_max",
             Self::Throttles => "throttles_max",
+            Self::IndexedLabels => "indexed_labels_max",
         }
     }
 }

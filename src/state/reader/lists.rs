@@ -10,6 +10,7 @@
 mod audit;
 mod dead_letters;
 mod groups;
+mod labels;
 mod merge;
 mod page;
 mod sample;

@@ -51,6 +51,8 @@ impl Model {
             AdminCommand::DeleteLogs(c) => Ok(self.delete_logs(c)),
             AdminCommand::PutDeadLetterLimit(c) => self.put_dead_letter_limit(c),
             AdminCommand::MaintainDeadLetters(c) => Ok(self.maintain_dead_letters(c)),
+            AdminCommand::PutIndexedLabels(c) => self.put_indexed_labels(c),
+            AdminCommand::AdvanceLabelIndex(c) => Ok(self.advance_label_index(c)),
             AdminCommand::PutKey(c) => self.put_key(c),
             AdminCommand::PromoteParked(c) => Ok(self.promote_parked(c)),
             AdminCommand::PutThrottle(c) => self.put_throttle(c),
@@ -121,6 +123,7 @@ impl Model {
                 revision: Revision::default(),
                 rate_tat_ns: 0,
                 deletion: None,
+                label_index: Default::default(),
             },
         };
         if tenant.spec.rate != command.spec.rate {

@@ -18,6 +18,7 @@ use punctual_model::tenant::TenantSpec;
 mod clocks;
 pub(super) mod control;
 pub(super) mod dead_letters;
+pub(super) mod label_index;
 pub(super) mod limits;
 pub(super) mod logs;
 mod operations;
@@ -125,6 +126,7 @@ fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
     match dice.below(24) {
         0 => Some(raise.into()),
         1 | 2 => Some(dead_letters::command(model, dice)),
+        18 | 19 if model.cluster.level() >= 3 => Some(label_index::command(model, dice)),
         20 | 21 if model.cluster.level() >= 3 => Some(logs::command(model, dice)),
         23 => Some(records::command(model, dice)),
         _ => None,

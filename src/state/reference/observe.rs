@@ -370,6 +370,8 @@ fn see_history(seen: &mut Observed, view: &dyn View) {
             }
             b'O' => Record::Ledger(value::decode(&bytes).expect("a ledger row")),
             b'A' => Record::Audit(value::decode(&bytes).expect("an audit record")),
+            // `verify` compares the label index with the executions.
+            b'I' => continue,
             other => panic!("tag {other}"),
         };
         seen.history.insert(key, record);
@@ -424,7 +426,7 @@ fn see_live(seen: &mut Observed, view: &dyn View) {
                 assert_eq!(row.id, ScheduleId::new(&name.1).expect("a name"));
                 seen.schedules.insert(name, (row, status));
             }
-            b's' => {}
+            b's' | b'I' => {}
             b'G' => {
                 let (name, numbers) = key.split_at(key.len() - 16);
                 let (tenant, id) = named(&name[..name.len() - 1]);

@@ -65,6 +65,7 @@ impl Check<'_> {
                     Some(row) => check.generation(key, &row),
                     None => Ok(()),
                 },
+                Some(&keys::LABEL) => check.label_entry(family, key),
                 Some(&keys::STATUS) => check.status(key),
                 _ => {
                     check.problem(
@@ -79,6 +80,7 @@ impl Check<'_> {
 
     fn execution(&mut self, key: &[u8], execution: &Execution) -> Result<(), Fault> {
         self.count("open executions");
+        self.is_indexed((Family::Live, key), execution)?;
         let name = || name(execution);
         if key != keys::execution(execution.tenant, &execution.id) {
             self.problem(name, "its key is another one's");

@@ -113,6 +113,7 @@ impl Check<'_> {
             return Ok(());
         };
         let execution = &row.execution;
+        self.is_indexed((Family::History, key), execution)?;
         let name = || row_name(Family::History, key);
         if !execution.state.is_final() {
             self.problem(name, "it is not final");
@@ -181,6 +182,7 @@ impl Check<'_> {
                         .decode::<LedgerRow>(Family::History, key, bytes)
                         .map(drop)
                 }
+                Some(&keys::LABEL) => check.label_entry(Family::History, key),
                 Some(&keys::DEAD_GROUP) => check.dead_group(key, bytes),
                 Some(&keys::EVENTS) => check
                     .decode::<FeedRow>(Family::History, key, bytes)

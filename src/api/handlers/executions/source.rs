@@ -7,9 +7,11 @@ use crate::handlers::{label_of, range_filter};
 use crate::problem::Error;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::execution::ExecutionState;
+use punctual_model::label_index::LabelState;
 use punctual_model::operation::Selection;
 use punctual_state::reader::Found;
 use punctual_state::reader::lists::{Listing, PageOf, Search, Selector, Size};
+use punctual_state::replica::Replica;
 
 /// First byte of a position among open executions.
 const OPEN: u8 = b'o';
@@ -81,6 +83,27 @@ impl Source<'_> {
     }
 }
 
+/// An image of the store, and the `label` of a search if that image has a complete index of it.
+pub(super) fn listing_for(
+    replica: &Replica,
+    tenant: TenantNo,
+    label: Option<(String, Option<String>)>,
+) -> (Listing, Option<(String, String)>) {
+    let is_ready = |(name, _): &(String, String)| {
+        let resident = replica.resident();
+        let state = resident
+            .tenants
+            .get(&tenant)
+            .and_then(|row| row.label_index.labels.get(name));
+        state == Some(&LabelState::Ready)
+    };
+    // Checked on both sides, because the index may change while the image is taken.
+    let label = label
+        .and_then(|(name, value)| Some((name, value?)))
+        .filter(is_ready);
+    (Listing::of(replica), label.filter(is_ready))
+}
+
 fn tagged(part: u8, place: &[u8]) -> Vec<u8> {
     let mut position = vec![part];
     position.extend_from_slice(place);
@@ -118,6 +141,7 @@ pub(super) fn filters(
         finished_from,
         finished_to,
         group: selection.group,
+        indexed_label: None,
     };
     Ok((selection, search))
 }

@@ -1,7 +1,7 @@
 //! Filters of executions that say where to look, so that a page does not spend its rows elsewhere.
 //!
-//! Callers: `api`. There is no index: an id's beginning is a range of keys, a time of ending is some buckets, and a bucket knows
-//! its groups of dead letters.
+//! Callers: `api`. An id's prefix is a range of keys, a finish time is some buckets, a bucket knows its groups of dead letters,
+//! and a label may have an index.
 
 use super::page::{Filling, weighed};
 use super::{Listing, PageOf, Size};
@@ -23,6 +23,8 @@ pub struct Search {
     pub finished_to: Option<Timestamp>,
     /// Only buckets that have this group of dead letters.
     pub group: Option<u64>,
+    /// The name and value of a label whose index is ready. Only executions with it are read.
+    pub indexed_label: Option<(String, String)>,
 }
 
 impl Search {
@@ -69,8 +71,13 @@ impl Listing {
         size: Size,
         keep: impl FnMut(&Found) -> bool,
     ) -> Result<PageOf<Found>, Fault> {
-        let mut page =
-            self.walk_open((tenant, &search.prefix), before, Filling::new(size), keep)?;
+        let range = (tenant, search.prefix.as_str());
+        let mut page = match &search.indexed_label {
+            Some((name, value)) => {
+                self.labelled_open(range, (name, value), (before, size), keep)?
+            }
+            None => self.walk_open(range, before, Filling::new(size), keep)?,
+        };
         // The id that is the prefix itself comes last.
         page.next.take_if(|rest| rest.is_empty());
         Ok(page)
@@ -88,12 +95,15 @@ impl Listing {
         size: Size,
         mut keep: impl FnMut(&Found) -> bool,
     ) -> Result<PageOf<Found>, Fault> {
-        let mut buckets = self.buckets(|class, bucket| {
-            [
-                &keys::final_prefix(class, bucket, tenant),
-                search.prefix.as_bytes(),
+        let start = search.prefix.as_bytes();
+        let rows = |(class, bucket)| [&keys::final_prefix(class, bucket, tenant), start].concat();
+        let mut buckets = self.buckets(|class, bucket| match &search.indexed_label {
+            Some((name, value)) => [
+                &keys::label_prefix(Some((class, bucket)), tenant, (name, value)),
+                start,
             ]
-            .concat()
+            .concat(),
+            None => rows((class, bucket)),
         });
         for one in &mut buckets {
             let (class, bucket) = one.place;
@@ -108,7 +118,14 @@ impl Listing {
                 one.is_done |= self.view.get(Family::History, &key)?.is_none();
             }
         }
-        self.merged(buckets, before, size, |_, _, bytes| {
+        self.merged(buckets, before, size, |place, rest, bytes| {
+            let row = match search.indexed_label {
+                Some(_) => self
+                    .view
+                    .get(Family::History, &[&rows(place), rest].concat())?,
+                None => None,
+            };
+            let bytes = row.as_deref().unwrap_or(bytes);
             let found = Found::Final(Box::new(value::decode(bytes)?));
             Ok(keep(&found).then(|| weighed(found, bytes.len(), size)))
         })

@@ -1,0 +1,59 @@
+//! Paces the passes that build and drop label indexes.
+//!
+//! The position of each pass is replicated, so a new leader continues it. One step is under way at a time, and tenants take turns.
+
+use std::time::Duration;
+
+use punctual_base::ids::TenantNo;
+use punctual_model::label_index::{AdvanceLabelIndex, LabelIndex};
+use punctual_state::resident::Resident;
+use tokio::time::Instant;
+
+/// Pause between steps, which leaves most of the log to other work.
+const BETWEEN_STEPS: Duration = Duration::from_millis(10);
+/// How often to look for a pass when there is none, and when to repeat a step that had no effect.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// Decides when to propose the next step, and for which tenant.
+#[derive(Debug, Default)]
+pub(crate) struct LabelIndexer {
+    next_look: Option<Instant>,
+    /// The last step: its tenant, that tenant's index before the step, and when it was proposed.
+    last: Option<(TenantNo, LabelIndex, Instant)>,
+}
+
+impl LabelIndexer {
+    pub(crate) const fn next_look(&self) -> Option<Instant> {
+        self.next_look
+    }
+
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
+        self.next_look.is_none_or(|at| at <= now)
+    }
+
+    /// The step to propose now, if any.
+    pub(crate) fn step(&mut self, resident: &Resident, now: Instant) -> Option<AdvanceLabelIndex> {
+        self.next_look = Some(now + BETWEEN_STEPS);
+        if let Some((tenant, before, at)) = &self.last
+            && resident
+                .tenants
+                .get(tenant)
+                .is_some_and(|row| row.label_index == *before)
+            && now < *at + IDLE
+        {
+            return None;
+        }
+        let previous = self.last.take().map(|(tenant, ..)| tenant);
+        let changing = resident
+            .tenants
+            .iter()
+            .filter(|(_, row)| row.label_index.is_changing());
+        let Some((tenant, row)) = changing.min_by_key(|(no, _)| (Some(**no) <= previous, **no))
+        else {
+            self.next_look = Some(now + IDLE);
+            return None;
+        };
+        self.last = Some((*tenant, row.label_index.clone(), now));
+        Some(AdvanceLabelIndex { tenant: *tenant })
+    }
+}

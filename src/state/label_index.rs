@@ -1,0 +1,244 @@
+//! Keeps the label index in step with executions, and builds or drops it for the executions that already exist.
+//!
+//! An entry is filed beside its execution: in `live` while that is open, then in the same bucket of `history`, so both expire
+//! together. A pass visits open executions before history. One that ends during the pass is handled by [`remove`] and [`add`].
+
+use std::ops::ControlFlow;
+
+use crate::apply::{Apply, Verdict};
+use crate::context::Context;
+use crate::history::{Place, first_row, kept_range, past_its_tag};
+use crate::prefetch::Rows;
+use crate::quotas;
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::limits::INDEXED_LABELS;
+use punctual_base::width;
+use punctual_model::command::outcome::{Outcome, Quota, Written};
+use punctual_model::execution::{Execution, FinalExecution};
+use punctual_model::label_index::{AdvanceLabelIndex, LabelIndex, LabelState, PutIndexedLabels};
+use punctual_model::retention::RetentionClass;
+use punctual_store::keys::{self, HistoryKey};
+use punctual_store::{Direction, Family, KeyRange, View, value};
+
+/// Executions that one step visits at most.
+pub(crate) const STEP_ROWS: usize = 120;
+/// A step also ends after it has read this many bytes.
+const STEP_BYTES: usize = 2 << 20;
+/// Labels that are being dropped stay listed until the pass ends. This leaves room to replace all labels at once.
+pub(crate) const LISTED_MAX: u64 = 2 * INDEXED_LABELS.max;
+
+/// The keys of `execution`'s entries for the labels whose state is `wanted`. `place` is `None` for an open execution.
+pub(crate) fn entries(
+    state: &Resident,
+    execution: &Execution,
+    place: Option<Place>,
+    wanted: impl Fn(LabelState) -> bool,
+) -> Vec<Vec<u8>> {
+    let labels = &execution.template.labels;
+    if labels.is_empty() {
+        return Vec::new();
+    }
+    let index = state.tenants.get(&execution.tenant);
+    let listed = index.into_iter().flat_map(|row| &row.label_index.labels);
+    let key = |name: &String| {
+        let mut key = keys::label_prefix(place, execution.tenant, (name, labels.get(name)?));
+        key.extend_from_slice(execution.id.as_str().as_bytes());
+        Some(key)
+    };
+    let listed = listed.filter(|(_, state)| wanted(**state));
+    listed.filter_map(|(name, _)| key(name)).collect()
+}
+
+pub(crate) const fn family(place: Option<Place>) -> Family {
+    match place {
+        None => Family::Live,
+        Some(_) => Family::History,
+    }
+}
+
+/// Indexes an execution that is written to `place`.
+pub(crate) fn add(context: &mut Context<'_>, execution: &Execution, place: Option<Place>) {
+    let wanted = |state| state != LabelState::Dropping;
+    for key in entries(context.state, execution, place, wanted) {
+        context.txn.put(family(place), key, Vec::new());
+    }
+}
+
+/// Removes the entries of an execution that leaves `place`.
+pub(crate) fn remove(context: &mut Context<'_>, execution: &Execution, place: Option<Place>) {
+    for key in entries(context.state, execution, place, |_| true) {
+        context.delete(family(place), key);
+    }
+}
+
+fn index_of(context: &Context<'_>, tenant: TenantNo) -> LabelIndex {
+    let row = context.state.tenants.get(&tenant);
+    row.map(|row| row.label_index.clone()).unwrap_or_default()
+}
+
+impl Apply for PutIndexedLabels {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        state.tenant_numbers.get(&self.tenant).copied()
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let tenant = context.tenant(&self.tenant)?;
+        let before = index_of(context, tenant).labels;
+        let mut labels = before.clone();
+        for (name, state) in &mut labels {
+            if !self.labels.contains(name) {
+                *state = LabelState::Dropping;
+            }
+        }
+        for name in &self.labels {
+            if labels.get(name) != Some(&LabelState::Ready) {
+                labels.insert(name.clone(), LabelState::Building);
+            }
+        }
+        let revision = context.revision();
+        if labels == before {
+            let written = Written::Unchanged;
+            return Ok(Outcome::Written { written, revision });
+        }
+        let others = width::to_u64(labels.len().saturating_sub(1));
+        quotas::within(Quota::IndexedLabels, LISTED_MAX, others)?;
+        if let Some(row) = context.tenant_mut(tenant) {
+            // The pass starts again, because the executions that it has visited lack this change.
+            row.label_index = LabelIndex {
+                labels,
+                ..LabelIndex::default()
+            };
+        }
+        context.audit(tenant, "tenant.index_labels", self.tenant.to_string())?;
+        let written = Written::Updated;
+        Ok(Outcome::Written { written, revision })
+    }
+}
+
+impl Apply for AdvanceLabelIndex {
+    fn weight(&self) -> usize {
+        STEP_ROWS
+    }
+
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        None
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let mut index = index_of(context, self.tenant);
+        if !index.is_changing() {
+            return Ok(Outcome::Done);
+        }
+        let mut step = Step {
+            tenant: self.tenant,
+            cursor: std::mem::take(&mut index.cursor),
+            rows: 0,
+            bytes: 0,
+        };
+        if !index.in_history && step.visit_open(context)? {
+            index.in_history = true;
+            step.cursor.clear();
+        }
+        if index.in_history && step.visit_history(context)? {
+            index
+                .labels
+                .retain(|_, state| *state != LabelState::Dropping);
+            for state in index.labels.values_mut() {
+                *state = LabelState::Ready;
+            }
+            index.in_history = false;
+        } else {
+            index.cursor = step.cursor;
+        }
+        if let Some(row) = context.tenant_mut(self.tenant) {
+            row.label_index = index;
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// One step of a pass. Each `visit` method returns whether it reached the end of its part.
+struct Step {
+    tenant: TenantNo,
+    cursor: Vec<u8>,
+    rows: usize,
+    bytes: usize,
+}
+
+impl Step {
+    fn visit_open(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+        let prefix = [&[keys::EXECUTION], self.tenant.0.to_be_bytes().as_slice()].concat();
+        self.visit(context, &prefix, None)
+    }
+
+    /// Jumps over other tenants' rows and empty buckets, with a few seeks for each bucket that has any row.
+    fn visit_history(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+        for class in RetentionClass::all() {
+            let mut range = kept_range(&context.state.cluster, class);
+            range.from = range.from.max(self.cursor.clone());
+            while range.to.as_ref().is_none_or(|to| range.from < *to)
+                && let Some((key, _)) = first_row(&context.txn, Family::History, &range)?
+            {
+                let found = HistoryKey::read(&key);
+                let found = found.ok_or_else(|| Fault::corrupt("a short key in history"))?;
+                let prefix = keys::final_prefix(class, found.bucket, self.tenant);
+                if !self.visit(context, &prefix, Some((class, found.bucket)))? {
+                    return Ok(false);
+                }
+                let next = keys::history_bucket(class, found.bucket.saturating_add(1));
+                range.from = next.max(past_its_tag(&key));
+            }
+        }
+        Ok(true)
+    }
+
+    fn visit(
+        &mut self,
+        context: &mut Context<'_>,
+        prefix: &[u8],
+        place: Option<Place>,
+    ) -> Result<bool, Fault> {
+        let mut range = KeyRange::prefix(prefix);
+        range.from = range.from.max(self.cursor.clone());
+        if range.to.as_ref().is_some_and(|to| range.from >= *to) {
+            return Ok(true);
+        }
+        let (mut rows, mut is_complete) = (Vec::new(), true);
+        let mut take = |key: &[u8], bytes: &[u8]| {
+            if self.rows >= STEP_ROWS || self.bytes >= STEP_BYTES {
+                (self.cursor, is_complete) = (key.to_vec(), false);
+                return ControlFlow::Break(());
+            }
+            self.rows += 1;
+            self.bytes += bytes.len();
+            rows.push(bytes.to_vec());
+            ControlFlow::Continue(())
+        };
+        let family = family(place);
+        View::scan(&context.txn, family, &range, Direction::Forward, &mut take)?;
+        for bytes in rows {
+            let execution: Execution = match place {
+                None => value::decode(&bytes)?,
+                Some(_) => value::decode::<FinalExecution>(&bytes)?.execution,
+            };
+            let of = |wanted| entries(context.state, &execution, place, |state| state == wanted);
+            let (added, dropped) = (of(LabelState::Building), of(LabelState::Dropping));
+            for key in added {
+                context.txn.put(family, key, Vec::new());
+            }
+            for key in dropped {
+                context.delete(family, key);
+            }
+        }
+        Ok(is_complete)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! The label index through an execution's life, and while it is built and dropped. `World` verifies the index after every entry.
+
+use super::*;
+use crate::testkit::{World, submission};
+use punctual_base::ids::{ExecutionId, TenantId};
+use punctual_base::time::Millis;
+use punctual_model::command::executions::{CancelMode, DeleteExecution};
+use punctual_model::command::outcome::Refusal;
+
+fn world() -> World {
+    let mut world = World::new();
+    world.raise_level(3);
+    world
+}
+
+fn put(world: &mut World, names: &[&str]) -> Outcome {
+    let put = PutIndexedLabels {
+        tenant: TenantId::default_tenant(),
+        labels: names.iter().map(|name| (*name).to_owned()).collect(),
+    };
+    world.one(put.into())
+}
+
+/// Takes a step, and returns whether the pass goes on.
+fn step(world: &mut World) -> bool {
+    let tenant = TenantNo::DEFAULT;
+    world.one(AdvanceLabelIndex { tenant }.into());
+    world.state.tenants[&tenant].label_index.is_changing()
+}
+
+fn submit(world: &mut World, count: usize) -> Vec<ExecutionId> {
+    let mut job = submission(world.now);
+    job.template.labels = [("customer".to_owned(), "42".to_owned())].into();
+    let command = punctual_model::command::Envelope::leader(job.into());
+    let id = |outcome| match outcome {
+        Outcome::Submitted { execution, .. } => execution,
+        other => panic!("{other:?}"),
+    };
+    world
+        .apply(vec![command; count])
+        .into_iter()
+        .map(id)
+        .collect()
+}
+
+fn cancel(world: &mut World, ids: &[ExecutionId]) {
+    let command = |id| crate::testkit::cancel_command(id, CancelMode::Now);
+    world.apply(
+        ids.iter()
+            .map(command)
+            .map(punctual_model::command::Envelope::leader)
+            .collect(),
+    );
+}
+
+/// The number of entries for open and for finished executions.
+fn entry_counts(world: &World) -> (usize, usize) {
+    let history = world.rows(Family::History, &[]).into_keys();
+    (
+        world.rows(Family::Live, &[keys::LABEL]).len(),
+        history.filter(|key| key[9] == keys::LABEL).count(),
+    )
+}
+
+#[test]
+fn an_entry_follows_its_execution() {
+    let mut world = world();
+    put(&mut world, &["customer"]);
+    assert!(!step(&mut world));
+    world.plain();
+    let ids = submit(&mut world, 1);
+    assert_eq!(entry_counts(&world), (1, 0));
+    cancel(&mut world, &ids);
+    assert_eq!(entry_counts(&world), (0, 1));
+    let delete = DeleteExecution {
+        tenant: TenantId::default_tenant(),
+        id: ids[0].clone(),
+        dead_only: false,
+    };
+    world.one(delete.into());
+    assert_eq!(entry_counts(&world), (0, 0));
+}
+
+#[test]
+fn a_pass_covers_executions_that_end_while_it_runs() {
+    let mut world = world();
+    for _ in 0..2 {
+        let old = submit(&mut world, 70);
+        cancel(&mut world, &old);
+        world.advance(Millis::days(2));
+    }
+    let open = submit(&mut world, 130);
+    put(&mut world, &["customer"]);
+    assert!(step(&mut world));
+    assert_eq!(entry_counts(&world), (STEP_ROWS, 0));
+    // One that the pass has visited, and one that it has not.
+    cancel(&mut world, &[open[0].clone(), open[129].clone()]);
+    while step(&mut world) {}
+    assert_eq!(entry_counts(&world), (128, 142));
+
+    put(&mut world, &[]);
+    assert!(step(&mut world));
+    cancel(&mut world, &[open[1].clone(), open[128].clone()]);
+    while step(&mut world) {}
+    assert_eq!(entry_counts(&world), (0, 0));
+    assert_eq!(
+        world.state.tenants[&TenantNo::DEFAULT].label_index,
+        LabelIndex::default()
+    );
+}
+
+#[test]
+fn labels_that_wait_to_be_dropped_are_limited() {
+    let mut world = world();
+    put(&mut world, &["a", "b", "c", "d"]);
+    assert!(matches!(
+        put(&mut world, &["e", "f", "g", "h"]),
+        Outcome::Written { .. }
+    ));
+    let rejected = put(&mut world, &["i"]);
+    assert!(
+        matches!(rejected, Outcome::Refused(Refusal::QuotaExceeded { .. })),
+        "{rejected:?}"
+    );
+    assert!(!step(&mut world));
+    assert!(matches!(put(&mut world, &["i"]), Outcome::Written { .. }));
+}
+
+#[test]
+fn a_search_examines_only_executions_with_the_label() {
+    use crate::reader::lists::{Listing, Search, Size};
+    let mut world = world();
+    put(&mut world, &["customer"]);
+    step(&mut world);
+    let wanted = submit(&mut world, 2);
+    let others: Vec<_> = (0..20).map(|_| world.plain()).collect();
+    cancel(&mut world, &others[..10]);
+    cancel(&mut world, &wanted[..1]);
+    let search = Search {
+        indexed_label: Some(("customer".to_owned(), "42".to_owned())),
+        ..Search::default()
+    };
+    let (listing, tenant) = (Listing::of_world(&world), TenantNo::DEFAULT);
+    let open = listing.search_open(tenant, &search, None, Size::of(9), |_| true);
+    let ended = listing.search_final(tenant, &search, None, Size::of(9), |_| true);
+    let found = [ended, open]
+        .into_iter()
+        .flat_map(|page| page.expect("readable").items);
+    let found: Vec<_> = found.map(|found| found.execution().id.clone()).collect();
+    assert_eq!(found, wanted);
+}

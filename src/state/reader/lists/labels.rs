@@ -1,0 +1,61 @@
+//! Reads executions through a tenant's label index. Pages have the same order and positions as those of a scan.
+
+use super::page::{Filling, weighed};
+use super::{Listing, PageOf, Size, named_prefix, open};
+use crate::reader::Found;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_store::{Direction, Family, keys};
+
+impl Listing {
+    /// Open executions that have `label` and whose ids start with `start`.
+    pub(super) fn labelled_open(
+        &self,
+        (tenant, start): (TenantNo, &str),
+        label: (&str, &str),
+        (before, size): (Option<&[u8]>, Size),
+        mut keep: impl FnMut(&Found) -> bool,
+    ) -> Result<PageOf<Found>, Fault> {
+        let start = start.as_bytes();
+        let entries = [&keys::label_prefix(None, tenant, label), start].concat();
+        let row = |tag, rest: &[u8]| {
+            let key = [&named_prefix(tag, tenant), start, rest].concat();
+            self.view.get(Family::Live, &key)
+        };
+        let from = (before, Direction::Backward);
+        self.filtered(&entries, from, Filling::new(size), |entries| {
+            let (mut items, mut count, mut bytes) = (Vec::new(), 0, 0);
+            // The page is full before it reaches the entries that this loop leaves unread.
+            for (rest, _) in entries {
+                if count >= size.items || bytes > size.bytes {
+                    break;
+                }
+                let execution = row(keys::EXECUTION, rest)?;
+                let execution = execution
+                    .ok_or_else(|| Fault::invariant("a label index entry has no execution"))?;
+                let lease = row(keys::LEASE, rest)?;
+                let stored = execution.len() + lease.as_ref().map_or(0, Vec::len);
+                let found = open(&execution, lease.as_deref())?;
+                let item = keep(&found).then(|| weighed(found, stored, size));
+                count += usize::from(item.is_some());
+                bytes += item.as_ref().map_or(0, |(weight, _)| *weight);
+                items.push(item);
+            }
+            items.resize_with(entries.len(), || None);
+            Ok(items)
+        })
+    }
+}
+
+#[cfg(test)]
+impl Listing {
+    pub(crate) fn of_world(world: &crate::testkit::World) -> Self {
+        use punctual_store::Store;
+        Self {
+            view: world.store.snapshot(),
+            cluster: world.state.cluster.clone(),
+            now: world.now,
+            token: crate::replica::token_of(&world.state),
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Commands that change a tenant's indexed labels and advance the pass.
+
+use super::{Dice, tenant};
+use crate::label_index::STEP_ROWS;
+use crate::reference::Model;
+use punctual_base::ids::TenantNo;
+use punctual_model::command::Command;
+use punctual_model::label_index::{AdvanceLabelIndex, PutIndexedLabels};
+
+pub(in crate::reference) fn command(model: &Model, dice: &mut Dice) -> Command {
+    // Half of the rows, because the commands before this one in the entry may add executions.
+    if dice.once_in(2) && model.open.len() + model.history.len() < STEP_ROWS / 2 {
+        let tenant = TenantNo(1 + dice.small(2));
+        return AdvanceLabelIndex { tenant }.into();
+    }
+    let names: &[&str] = dice.pick::<&[&str]>(&[&["team"], &["team", "zone"], &["zone"], &[]]);
+    let put = PutIndexedLabels {
+        tenant: tenant(dice),
+        labels: names.iter().map(|name| (*name).to_owned()).collect(),
+    };
+    put.into()
+}

@@ -1,0 +1,39 @@
+//! Which labels a tenant indexes. The entries themselves follow from the executions, and `verify` compares the two.
+
+use super::admin::wrote;
+use super::{Answer, Model};
+use punctual_model::command::outcome::{Outcome, Written};
+use punctual_model::label_index::{AdvanceLabelIndex, LabelState, PutIndexedLabels};
+
+impl Model {
+    pub(super) fn put_indexed_labels(&mut self, command: &PutIndexedLabels) -> Answer {
+        let no = self.tenant(&command.tenant)?;
+        let labels = &mut self.tenants.get_mut(&no).expect("there").label_index.labels;
+        let before = labels.clone();
+        for name in before.keys().chain(&command.labels) {
+            let state = match (command.labels.contains(name), before.get(name)) {
+                (false, _) => LabelState::Dropping,
+                (true, Some(LabelState::Ready)) => LabelState::Ready,
+                (true, _) => LabelState::Building,
+            };
+            labels.insert(name.clone(), state);
+        }
+        if *labels == before {
+            return wrote(Written::Unchanged, self.revision());
+        }
+        self.audit(no, "tenant.index_labels", command.tenant.to_string());
+        wrote(Written::Updated, self.revision())
+    }
+
+    /// The generator asks for a step only if one step can finish the pass.
+    pub(super) fn advance_label_index(&mut self, command: &AdvanceLabelIndex) -> Outcome {
+        if let Some(row) = self.tenants.get_mut(&command.tenant.0) {
+            let labels = &mut row.label_index.labels;
+            labels.retain(|_, state| *state != LabelState::Dropping);
+            labels
+                .values_mut()
+                .for_each(|state| *state = LabelState::Ready);
+        }
+        Outcome::Done
+    }
+}

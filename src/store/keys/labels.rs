@@ -1,0 +1,33 @@
+//! Keys of the label index. An entry has no value, and its key ends with the id of an execution.
+
+use super::{history, with_u32};
+use punctual_base::ids::TenantNo;
+use punctual_model::retention::RetentionClass;
+
+/// First byte of an entry in `live`, and its tag in `history`.
+pub const LABEL: u8 = b'I';
+
+/// A retention class and one of its buckets; `None` for an open execution.
+type Place = Option<(RetentionClass, u32)>;
+
+/// The start of the keys of all executions in `place` that have this label. The value is hashed to keep keys short, so a
+/// reader must compare it with the execution's own.
+#[must_use]
+pub fn label_prefix(place: Place, tenant: TenantNo, (name, value): (&str, &str)) -> Vec<u8> {
+    let mut key = match place {
+        None => with_u32(LABEL, tenant.0),
+        Some((class, bucket)) => history(class, bucket, tenant, LABEL),
+    };
+    key.extend_from_slice(name.as_bytes());
+    key.push(0);
+    key.extend_from_slice(&xxhash_rust::xxh3::xxh3_64(value.as_bytes()).to_be_bytes());
+    key
+}
+
+/// The label's name and the execution's id, from the part of a key after its tenant and tag.
+#[must_use]
+pub fn read_label_entry(rest: &[u8]) -> Option<(&str, &str)> {
+    let (name, rest) = rest.split_at_checked(rest.iter().position(|byte| *byte == 0)?)?;
+    let id = rest.get(1 + size_of::<u64>()..)?;
+    Some((str::from_utf8(name).ok()?, str::from_utf8(id).ok()?))
+}
