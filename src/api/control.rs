@@ -7,6 +7,7 @@
 //! 2. Nothing here is a gate: apply checks each step again (`state::control`). Checks here make refusals come before the first change.
 
 pub(crate) mod applying;
+mod channels;
 mod expressions;
 mod foreign;
 pub(crate) mod grants;
@@ -73,6 +74,10 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
         let (right, role) = match kind {
             ResourceKind::Schedule => (Right::Produce, "producer"),
             ResourceKind::Queue | ResourceKind::Calendar => (Right::Operate, "operator"),
+            ResourceKind::Channel => {
+                crate::handlers::channels::may_define(&call.rights)?;
+                (Right::Operate, "operator")
+            }
             ResourceKind::Tenant | ResourceKind::Policy | ResourceKind::Provider => {
                 (Right::Administer, "admin")
             }

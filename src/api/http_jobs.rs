@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::Api;
 use crate::convert::{http_call, notify};
 use punctual_base::http_job;
+use punctual_base::ids::{ChannelId, TenantId};
 use punctual_model::notice::Notify;
 use punctual_model::schedule::JobTemplate;
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Warning};
@@ -60,6 +61,11 @@ pub trait HttpWorker: Send + Sync {
 
     /// Why it could not send this request of a tenant as written. Each `detail` starts with a field name of the request.
     fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning>;
+
+    /// Why it could not deliver to this channel of a tenant.
+    fn check_channel(&self, _tenant: &str, _channel: &wire::Channel) -> Vec<Warning> {
+        Vec::new()
+    }
 }
 
 impl Api {
@@ -96,7 +102,9 @@ impl Api {
         .into_iter();
         let warnings =
             fields.filter_map(|(field, call)| Some(self.request_warnings(tenant, field, call?)));
-        warnings.flatten().collect()
+        let channels = requests.notify.iter().flat_map(wire::Notify::channels);
+        let missing = self.missing_channels(tenant, channels);
+        warnings.flatten().chain(missing).collect()
     }
 
     /// The same for the items of a batch or plan, each with its tenant and the name that starts its warnings.
@@ -121,26 +129,72 @@ impl Api {
         let is_own = |m: &&wire::Manifest| {
             m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none()
         };
-        self.warnings_about_items(manifests.iter().filter(is_own).filter_map(|manifest| {
-            let tenant = manifest
-                .name
-                .split_once('/')
-                .map_or("default", |(tenant, _)| tenant);
-            let spec = Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
-            Some((tenant, &manifest.name, spec.parse().ok()?))
-        }))
+        let mut warnings =
+            self.warnings_about_items(manifests.iter().filter(is_own).filter_map(|manifest| {
+                let tenant = manifest
+                    .name
+                    .split_once('/')
+                    .map_or("default", |(tenant, _)| tenant);
+                let spec =
+                    Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
+                Some((tenant, &manifest.name, spec.parse().ok()?))
+            }));
+        // The same plan may create the channel.
+        for (kind, name) in manifests.iter().filter_map(wire::Manifest::resource) {
+            if kind == punctual_model::control::ResourceKind::Channel {
+                let missing = missing_channel(name).detail;
+                warnings.retain(|warning| !warning.detail.ends_with(&missing));
+            }
+        }
+        warnings
     }
 
-    /// Warnings about notifications that are sent over HTTP.
+    /// Warnings about notifications that are sent over HTTP or to channels.
     pub(crate) fn notification_warnings(
         &self,
         tenant: &str,
         notify: Option<&Notify>,
     ) -> Vec<Warning> {
         let call = notify.and_then(|notify| notify::shown(notify, false).http);
-        call.map_or_else(Vec::new, |call| {
+        let mut warnings = call.map_or_else(Vec::new, |call| {
             self.request_warnings(tenant, "notify.http", &call)
-        })
+        });
+        let channels = notify.into_iter().flat_map(|notify| &notify.channels);
+        warnings.extend(self.missing_channels(tenant, channels.map(ChannelId::as_str)));
+        warnings
+    }
+
+    /// Takes the lock on the state only if there are names, and must not be called with that lock held.
+    fn missing_channels<'a>(
+        &self,
+        tenant: &str,
+        names: impl Iterator<Item = &'a str>,
+    ) -> Vec<Warning> {
+        let is_missing = |name: &&str| {
+            let ids = TenantId::new(tenant).ok().zip(ChannelId::new(name).ok());
+            ids.is_some_and(|(tenant, id)| self.replica.resident().channel(&tenant, &id).is_none())
+        };
+        let missing = names.filter(is_missing);
+        missing
+            .map(|name| missing_channel(&format!("{tenant}/{name}")))
+            .collect()
+    }
+
+    /// Why this node could not deliver to a channel.
+    pub(crate) fn channel_warnings(&self, tenant: &str, channel: &wire::Channel) -> Vec<Warning> {
+        match self.http_worker.get() {
+            Some(Some(worker)) => worker.check_channel(tenant, channel),
+            Some(None) if self.lacks_channel_senders() => vec![Warning {
+                code: "no_http_worker".to_owned(),
+                detail: "no node delivers to channels; set http_calls.enabled = true".to_owned(),
+            }],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether the leader knows that no node delivers to channels.
+    pub(crate) fn lacks_channel_senders(&self) -> bool {
+        self.http_worker_runs().is_none() && self.lacks_http_workers()
     }
 
     fn request_warnings(&self, tenant: &str, field: &str, call: &HttpCall) -> Vec<Warning> {
@@ -168,6 +222,15 @@ impl Api {
         let shows_label =
             |seen: &punctual_leader::WorkerSeen| http_job::has_label(&seen.takes.labels);
         self.leader.in_office() && !self.leader.workers().iter().any(shows_label)
+    }
+}
+
+fn missing_channel(name: &str) -> Warning {
+    Warning {
+        code: "channel_missing".to_owned(),
+        detail: format!(
+            "notify.channels: the channel {name} does not exist, so it gets no notifications; create it"
+        ),
     }
 }
 

@@ -69,6 +69,7 @@ codes! {
     KeyNotFound: "key_not_found", 404, false, "The concurrency key has no limits and no work.";
     ScheduleNotFound: "schedule_not_found", 404, false, "The schedule does not exist.";
     CalendarNotFound: "calendar_not_found", 404, false, "The calendar does not exist.";
+    ChannelNotFound: "channel_not_found", 404, false, "The channel does not exist.";
     ExecutionNotFound: "execution_not_found", 404, false, "The execution does not exist.";
     OperationNotFound: "operation_not_found", 404, false, "The operation does not exist.";
     PlanNotFound: "plan_not_found", 404, false, "The plan does not exist.";

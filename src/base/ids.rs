@@ -82,6 +82,11 @@ name_type!(
     check_name
 );
 name_type!(
+    /// A channel's name, unique in its tenant.
+    ChannelId,
+    check_name
+);
+name_type!(
     /// An execution's name, unique in its tenant; minted ones are unique in the cluster ([`ExecutionId::mint`]).
     ExecutionId,
     check_name

@@ -132,6 +132,13 @@ bounds! {
     KEEP_FOR_MS: 0 ..= 34_560_000_000 "ms", "`on_completed.keep_for`.";
     NOT_SUCCEEDED_MS: 60_000 ..= 34_560_000_000 "ms", "Duration of `not_succeeded_within`.";
     NOTICE_EVERY_MS: 0 ..= 2_592_000_000 "ms", "`notify.at_most_every`.";
+    RUNNING_LONGER_MS: 1_000 ..= 34_560_000_000 "ms", "Duration of `running_longer_than`.";
+    NOTIFY_CHANNELS: 0 ..= 5 "items", "`notify.channels`.";
+    CHANNELS: 0 ..= 1_000 "items", "Channels in the cluster.";
+    CHANNEL_BYTES: 0 ..= 16_384 "bytes", "Definition of a channel, as JSON text.";
+    CHANNEL_RECIPIENTS: 0 ..= 50 "items", "Recipients of an email channel.";
+    CHANNEL_LOG_LINES: 0 ..= 100 "items", "Log lines in a channel's message.";
+    CHANNEL_SOURCES: 0 ..= 256 "items", "Schedules and kinds whose notifications a channel remembers, for `at_most_every` and `recovered`.";
     PAUSE_AFTER_FAILURES: 1 ..= 1_000_000 "items", "`pause_after_failures`.";
     KEY_LEASED: 0 ..= 4_294_967_295 "items", "Slots of a concurrency key.";
     KEY_SLOTS: 1 ..= 1_000 "items", "Slots of its concurrency key that one execution takes.";
@@ -153,7 +160,7 @@ bounds! {
     TENANTS_MAX: 0 ..= 10_000 "items", "Tenants of the cluster.";
     QUEUES_MAX: 0 ..= 10_000 "items", "Queues of the cluster.";
     WORKERS: 0 ..= 50_000 "items", "Workers that the leader lists; each KiB of queues, kinds and labels counts as one more. When the list is full, the tenant with the most workers loses its oldest entry.";
-    TENANT_SHARE: 0 ..= 90 "percent", "How much one tenant may use of what other tenants leave free of a shared limit: queues, minted tokens, concurrency keys, throttles, brakes, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
+    TENANT_SHARE: 0 ..= 90 "percent", "How much one tenant may use of what other tenants leave free of a shared limit: queues, minted tokens, concurrency keys, throttles, brakes, channels, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
     TENANT_THREADS: 1 ..= 4 "items", "Threads of a node that work on the expensive requests of one tenant or token at a time, such as previews, schedule writes, lists, forecasts, plans and large bodies.";
     TENANT_DRY_RUNS: 1 ..= 8 "items", "Dry runs of one tenant or token that a node runs at a time.";
     TENANT_BUFFER_BYTES: 0 ..= 134_217_728 "bytes", "Memory of a node for the large request bodies and list pages of one tenant.";
@@ -257,6 +264,7 @@ fields! {
         exclude_dates: CALENDAR_DATES,
         include_dates: CALENDAR_DATES,
     }
+    Channel { to: CHANNEL_RECIPIENTS, log_lines: CHANNEL_LOG_LINES, }
     Claim {
         worker_id: WORKER_ID_CHARACTERS,
         request_id: REQUEST_ID_CHARACTERS,
@@ -293,7 +301,7 @@ fields! {
         catch_up_window: CATCH_UP_WINDOW_MS,
         catch_up_max: CATCH_UP_MAX,
     }
-    Notify { queue: NAME_CHARACTERS, kind: NAME_CHARACTERS, at_most_every: NOTICE_EVERY_MS, }
+    Notify { channels: NOTIFY_CHANNELS, queue: NAME_CHARACTERS, kind: NAME_CHARACTERS, at_most_every: NOTICE_EVERY_MS, }
     OnCompleted { keep_for: KEEP_FOR_MS, }
     OverlapPolicy { max_open: MAX_OPEN, buffer: OVERLAP_BUFFER, }
     PolicyRules {

@@ -5,6 +5,7 @@
 //! Invariants: those of [`crate::record`], so new values go last; a word never changes.
 
 mod control;
+pub mod managed;
 mod providers;
 mod words;
 
@@ -243,6 +244,10 @@ words! {
         BrakeEngaged: "brake_engaged",
         /// A circuit breaker was fully released.
         BrakeReleased: "brake_released",
+        /// An execution succeeded after a notification about a problem.
+        Recovered: "recovered",
+        /// An attempt has been running for too long.
+        RunningLong: "running_longer_than",
     }
 
     /// How an attempt ended.

@@ -37,7 +37,7 @@ impl Expiry {
             new.watch(
                 key.clone(),
                 lease.fencing_token,
-                resident.lease_ends_at(lease),
+                resident.lease_wakes_at(lease),
             );
         }
         new

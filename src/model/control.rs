@@ -9,10 +9,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use punctual_base::ids::{CalendarId, Revision, ScheduleId, TenantId};
+use punctual_base::ids::{CalendarId, ChannelId, Revision, ScheduleId, TenantId};
 use punctual_base::time::{Millis, Timestamp};
+pub use punctual_base::vocabulary::managed::ResourceKind;
 pub use punctual_base::vocabulary::{
-    ChangeAction, PlanStatus, PolicyStatus, ResourceKind, RuleEffect, StepPurpose,
+    ChangeAction, PlanStatus, PolicyStatus, RuleEffect, StepPurpose,
 };
 
 /// The provider of this scheduler's own objects.
@@ -59,6 +60,16 @@ impl ResourceName {
             .split_once('/')
             .filter(|_| self.kind == ResourceKind::Calendar)?;
         TenantId::new(tenant).ok().zip(CalendarId::new(id).ok())
+    }
+
+    /// `None` for other kinds.
+    #[must_use]
+    pub fn channel(&self) -> Option<(TenantId, ChannelId)> {
+        let (tenant, id) = self
+            .name
+            .split_once('/')
+            .filter(|_| self.kind == ResourceKind::Channel)?;
+        TenantId::new(tenant).ok().zip(ChannelId::new(id).ok())
     }
 
     /// `None` for other kinds.

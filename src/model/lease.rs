@@ -49,6 +49,8 @@ pub struct Lease {
     pub key_slots: Option<u32>,
     /// Its log; `None` until the worker sends output.
     pub log: Option<LogState>,
+    /// Log time at which the attempt next passes a `running_longer_than`; `None`: never.
+    pub overdue_at: Option<Timestamp>,
 }
 
 impl Lease {

@@ -19,6 +19,7 @@ pub mod access;
 pub mod after;
 pub mod almanac;
 pub mod brake;
+pub mod channel;
 pub mod cluster;
 pub mod command;
 pub mod control;

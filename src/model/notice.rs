@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::due::DueKey;
-use punctual_base::ids::{Kind, QueueId};
+use punctual_base::ids::{ChannelId, Kind, QueueId};
 use punctual_base::time::{Millis, Timestamp};
 pub use punctual_base::vocabulary::NoticeEvent;
 
@@ -33,6 +33,42 @@ pub struct Notify {
     /// JSON text behind the event.
     #[serde(with = "serde_bytes")]
     pub after: Vec<u8>,
+    /// An attempt that runs this long is reported; `None`: it is not.
+    pub running_longer_than: Option<Millis>,
+    /// Channels of the job's tenant that are notified.
+    pub channels: BTreeSet<ChannelId>,
+}
+
+impl Notify {
+    /// Whether a worker or URL is notified, in addition to any channels.
+    #[must_use]
+    pub fn has_own_destination(&self) -> bool {
+        self.channels.is_empty() || self.kind.as_str() != crate::channel::KIND
+    }
+}
+
+/// What one destination was sent about one schedule, kind or circuit breaker.
+pub type Memory = BTreeMap<NoticeEvent, Told>;
+
+/// Whether a success after this event counts as a recovery.
+#[must_use]
+pub const fn is_problem(event: NoticeEvent) -> bool {
+    matches!(
+        event,
+        NoticeEvent::DeadLettered
+            | NoticeEvent::Failed
+            | NoticeEvent::Skipped
+            | NoticeEvent::PausedItself
+            | NoticeEvent::NotSucceeded
+            | NoticeEvent::RunningLong
+    )
+}
+
+/// Whether a problem was reported, and no recovery since.
+#[must_use]
+pub fn has_problem(memory: &Memory) -> bool {
+    let mut all = memory.iter();
+    all.any(|(event, told)| is_problem(*event) && told.at.is_some())
 }
 
 /// What a schedule remembers of its notices about one event.

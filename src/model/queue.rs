@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::notice::Notify;
 use crate::policy::{PauseInfo, RateLimit, RetryPolicy, Timeouts};
 use punctual_base::ids::{QueueId, Revision, TenantId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
@@ -75,6 +76,8 @@ pub struct Queue {
     pub created_by: Option<TenantNo>,
     /// Bytes that each log keeps; `None`: the default. Outside `spec`, like the dead letter limit.
     pub log_max_bytes: Option<u64>,
+    /// The channels that hear about all its jobs. Outside `spec`, so that an older client cannot erase them.
+    pub notify: Option<Box<Notify>>,
 }
 
 /// The dead letter limit of a queue, and how many dead letters the server removed from it.

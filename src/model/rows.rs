@@ -68,6 +68,7 @@ stored! {
     22, 1: crate::access::Token;
     23, 1: crate::operation::Operation;
     26, 1: crate::brake::Brake;
+    180, 1: crate::channel::Channel;
     120, 1: crate::throttle::Throttle;
     140, 1: crate::control::ControlState;
     141, 1: crate::control::ResourceSpec;

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::label_index::LabelIndex;
+use crate::notice::Notify;
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueRetention;
 use punctual_base::ids::{OperationId, Revision, TenantId};
@@ -58,6 +59,8 @@ pub struct Tenant {
     pub deletion: Option<OperationId>,
     /// The labels by which its executions can be found without a scan.
     pub label_index: LabelIndex,
+    /// The channels that hear about all its jobs. Outside `spec`, so that an older client cannot erase them.
+    pub notify: Option<Box<Notify>>,
 }
 
 /// What a tenant uses. Kept by apply, written once an entry.

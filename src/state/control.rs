@@ -27,6 +27,7 @@ use crate::context::Context;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::ids::{ScheduleId, TenantId, TenantNo};
+use punctual_model::channel::Subscriber;
 use punctual_model::command::Command;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PutQueue};
 use punctual_model::command::control::{ControlRefusal, ForceWrite};
@@ -50,6 +51,14 @@ pub(super) fn edited_by(command: &Command) -> Option<ResourceName> {
             ResourceKind::Calendar,
             format_args!("{}/{}", put.tenant, put.id),
         ),
+        Command::Admin(AdminCommand::PutChannel(put)) => ResourceName::new(
+            ResourceKind::Channel,
+            format_args!("{}/{}", put.tenant, put.id),
+        ),
+        Command::Admin(AdminCommand::PutSubscription(put)) => match &put.subscriber {
+            Subscriber::Tenant(id) => ResourceName::new(ResourceKind::Tenant, id),
+            Subscriber::Queue(id) => ResourceName::new(ResourceKind::Queue, id),
+        },
         Command::Admin(AdminCommand::PutTenant(put)) => {
             ResourceName::new(ResourceKind::Tenant, &put.tenant)
         }

@@ -6,6 +6,7 @@
 use crate::apply::{Apply, Verdict};
 use crate::context::Context;
 use crate::lease_end::{self, End};
+use crate::notices::overdue;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use punctual_base::canary::planted;
@@ -16,7 +17,7 @@ use punctual_model::command::outcome::Outcome;
 use punctual_model::execution::AttemptOutcome;
 use punctual_model::lease::Lease;
 
-/// Ends each lease whose first bound has come; the bound says how its attempt ends.
+/// Ends each lease whose first bound has come; the bound says how its attempt ends. A lease that lives on may be overdue.
 impl Apply for ExpireLeases {
     fn weight(&self) -> usize {
         self.items.len()
@@ -42,6 +43,8 @@ impl Apply for ExpireLeases {
             if ends_at <= context.now || planted("renewed_lease_expires") {
                 end(context, item, End::plain(outcome, item.draw))?;
                 done = done.saturating_add(1);
+            } else {
+                overdue::look(context, &(item.lease.execution.clone(), item.tenant))?;
             }
         }
         Ok(Outcome::Processed { done })

@@ -13,12 +13,14 @@
 
 use crate::apply::{Apply, Verdict};
 use crate::context::{Context, Counted};
+use crate::notices::overdue;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::{limits, parking};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
+use punctual_base::time::Millis;
 use punctual_model::command::leases::{GrantItem, GrantLeases};
 use punctual_model::command::outcome::{Effect, GrantRefusal, GrantResult, Granted, Outcome};
 use punctual_model::due::DueKind;
@@ -113,7 +115,7 @@ fn grant_one(
         tenant: lease.tenant,
         execution: lease.execution.clone(),
         fencing_token: lease.fencing_token,
-        ends_at: context.state.lease_ends_at(&lease),
+        ends_at: context.state.lease_wakes_at(&lease),
     });
     context.granted.insert(lease.execution.clone());
     context.state.insert_lease(lease.clone());
@@ -169,6 +171,8 @@ fn lease_for(context: &Context<'_>, command: &GrantLeases, execution: &Execution
         cancel_requested: false,
         progress: Vec::new(),
         key_slots: execution.template.key_slots,
+        overdue_at: overdue::next_limit(context.state, execution, Millis::ZERO)
+            .map(|d| now.plus(d)),
         log: None,
     }
 }

@@ -10,6 +10,7 @@
 //!    id, a unique key or a stored body add is said in [`crate::finishing`].
 
 use crate::brakes;
+use crate::channels;
 use crate::context::{Context, Counted};
 use crate::finishing::{self, Final};
 use crate::operations;
@@ -97,6 +98,7 @@ pub(super) fn end(
 ) -> Result<After, Fault> {
     let tenant = execution.tenant;
     let is_spared = brakes::note(context, &execution, &end)?;
+    channels::note_attempt(context, &execution, &end);
     let place = (execution.id.clone(), tenant);
     let Some(lease) = context.state.remove_lease(&place) else {
         return Err(Fault::invariant(format!("{} has no lease", execution.id)));

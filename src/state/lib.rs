@@ -39,6 +39,7 @@ pub mod verify;
 mod admin;
 mod almanac;
 mod cancel;
+mod channels;
 mod checks;
 mod dead_groups;
 mod dead_letters;

@@ -1,36 +1,37 @@
-//! Notices: executions that tell of other executions, of a schedule, or of a brake.
+//! Notifications: executions that report on other executions, on a schedule, or on a circuit breaker.
 //!
-//! Callers: whatever ends an execution, skips an occurrence or pauses a schedule; [`alarm`] tells of a schedule that has not
-//! succeeded for too long. Invariants:
-//! 1. A notice is an ordinary execution with the event as its payload, created in the entry that did what it tells of. It has
-//!    neither a schedule nor notices of its own, so none follows from it.
-//! 2. Of one schedule and event there is at most one within `at_most_every`; the next one says how many were left out. An
-//!    execution that was submitted ends once, so it has one at most.
-//! 3. Where there is no room for it (quotas, a queue closed to the tenant) it is left out. Nothing is refused on its account.
+//! Callers: whatever ends an execution, skips an occurrence or pauses a schedule; [`alarm`] and [`overdue`] report time that has
+//! passed. Invariants:
+//! 1. A notification is an ordinary execution with the event as its payload, created in the entry that caused the event. It has
+//!    no schedule and no notifications of its own.
+//! 2. Each destination gets at most one about a schedule and event within `at_most_every`; the next one counts those left out.
+//! 3. Without room for it (quotas, a queue closed to the tenant) it is left out. No command is rejected because of it.
+//! 4. `recovered` follows only a notification about a problem. The next problem after it is never suppressed.
 
 pub(crate) mod alarm;
+pub(crate) mod channels;
 mod event;
+pub(crate) mod overdue;
 
 use std::collections::BTreeMap;
 
 use crate::context::Context;
 use crate::executions::{self, NewExecution};
-pub(crate) use event::{News, Subject, payload};
+use event::Occasion;
+pub(crate) use event::{News, Subject, attempt_error, payload};
 use punctual_base::fault::Fault;
 use punctual_base::ids::TenantNo;
+use punctual_base::time::Timestamp;
 use punctual_model::brake::Brake;
 use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
-use punctual_model::notice::{NoticeEvent, Notify, Told};
+use punctual_model::notice::{Memory, NoticeEvent, Notify, has_problem, is_problem};
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::{JobTemplate, Schedule, ScheduleStatus, SkipReason, SkipRecord};
 
-/// Notices go ahead of other work of their queue.
+/// Notifications go ahead of other work of their queue.
 pub(crate) const PRIORITY: u8 = 9;
 
-/// What a schedule remembers, by event.
-type Memory = BTreeMap<NoticeEvent, Told>;
-
-/// Tells of the end of an execution. `memory` is that of its schedule, if there is one that knows it.
+/// Reports the end of an execution. `memory` is that of its schedule, if there is one that knows it.
 ///
 /// # Errors
 /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
@@ -39,28 +40,22 @@ pub(crate) fn of_end(
     done: &FinalExecution,
     memory: Option<&mut Memory>,
 ) -> Result<(), Fault> {
-    let Some(notify) = &done.execution.template.notify else {
-        return Ok(());
-    };
     let events: &[NoticeEvent] = match done.execution.state {
-        ExecutionState::Succeeded => &[NoticeEvent::Succeeded],
+        ExecutionState::Succeeded => &[NoticeEvent::Recovered, NoticeEvent::Succeeded],
         ExecutionState::DeadLettered => &[NoticeEvent::DeadLettered, NoticeEvent::Failed],
         ExecutionState::Expired => &[NoticeEvent::Failed],
-        _ => &[],
+        _ => return Ok(()),
     };
-    let Some(event) = events.iter().find(|event| notify.on.contains(event)) else {
-        return Ok(());
+    let occasion = Occasion {
+        subject: Subject::Execution(&done.execution),
+        news: News::Ended(done),
+        events,
     };
-    let subject = Subject::Execution(&done.execution);
-    tell(
-        context,
-        notify,
-        (*event, subject, &News::Ended(done)),
-        memory,
-    )
+    let own = done.execution.template.notify.as_ref();
+    notify(context, &occasion, own, memory)
 }
 
-/// Tells of nominal times that did not run, unless somebody wanted that.
+/// Reports nominal times that did not run, unless somebody wanted that.
 ///
 /// # Errors
 /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
@@ -86,7 +81,7 @@ pub(crate) fn of_skip(
     }
 }
 
-/// Tells of a schedule, if it is asked to tell this.
+/// Reports an event of a schedule.
 ///
 /// # Errors
 /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
@@ -97,20 +92,16 @@ pub(crate) fn of_schedule(
     event: NoticeEvent,
     news: &News<'_>,
 ) -> Result<(), Fault> {
-    let notify = schedule.spec.template.notify.as_ref();
-    let Some(notify) = notify.filter(|notify| notify.on.contains(&event)) else {
-        return Ok(());
+    let occasion = Occasion {
+        subject: Subject::Schedule(schedule),
+        news: *news,
+        events: &[event],
     };
-    let subject = Subject::Schedule(schedule);
-    tell(
-        context,
-        notify,
-        (event, subject, news),
-        Some(&mut status.told),
-    )
+    let own = schedule.spec.template.notify.as_ref();
+    notify(context, &occasion, own, Some(&mut status.told))
 }
 
-/// Tells that a brake has just engaged, or was released.
+/// Reports that a circuit breaker has just engaged, or was released.
 ///
 /// # Errors
 /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
@@ -124,51 +115,108 @@ pub(crate) fn of_brake(
         Some(_) => (NoticeEvent::BrakeEngaged, News::Engaged { failed, of }),
         None => (NoticeEvent::BrakeReleased, News::Released),
     };
-    let notify = brake.spec.notify.as_ref();
-    let Some(notify) = notify.filter(|notify| notify.on.contains(&event)) else {
-        return Ok(());
+    let occasion = Occasion {
+        subject: Subject::Brake(tenant, &brake.scope),
+        news,
+        events: &[event],
     };
-    let subject = Subject::Brake(tenant, &brake.scope);
-    tell(
-        context,
-        notify,
-        (event, subject, &news),
-        Some(&mut brake.told),
-    )
+    let own = brake.spec.notify.as_ref();
+    notify(context, &occasion, own, Some(&mut brake.told))
 }
 
-fn tell(
+/// Notifies the worker or URL of the subject's own settings, whose `memory` this is, and then the channels.
+fn notify(
     context: &mut Context<'_>,
-    notify: &Notify,
-    (event, subject, news): (NoticeEvent, Subject<'_>, &News<'_>),
+    occasion: &Occasion<'_>,
+    own: Option<&Notify>,
     memory: Option<&mut Memory>,
 ) -> Result<(), Fault> {
-    let mut unremembered = Told::default();
-    let told = match memory {
-        Some(memory) => memory.entry(event).or_default(),
-        None => &mut unremembered,
-    };
-    let is_early = told
-        .at
-        .is_some_and(|at| context.now < at.plus(notify.at_most_every));
-    let tenant = subject.tenant();
-    if is_early || !has_room(context, tenant, notify) {
-        told.left_out = told.left_out.saturating_add(1);
-        return Ok(());
+    let now = context.now;
+    if let Some(notify) = own.filter(|notify| notify.has_own_destination())
+        && let Some(event) = choose(notify, occasion, memory.as_deref(), now)
+    {
+        let mut unremembered = Memory::new();
+        let memory = memory.unwrap_or(&mut unremembered);
+        let tenant = occasion.subject.tenant();
+        let is_sent = !is_early(notify, memory, event, now) && has_room(context, tenant, notify);
+        if let Some(left_out) = record(memory, event, is_sent.then_some(now)) {
+            let event = payload_now(context, notify, occasion, (event, left_out))?;
+            let payload = [notify.before.as_slice(), &event, &notify.after].concat();
+            create(context, tenant, notify, template(notify, payload))?;
+        }
     }
-    let name = context.state.tenants.get(&tenant).map(|row| row.id.clone());
-    let name = name.ok_or_else(|| Fault::invariant("a notice of no tenant"))?;
-    let cluster = &context.state.cluster;
-    let payload = payload(
-        notify,
-        (event, name.as_str(), subject),
-        (news, told.left_out),
-        (cluster.corrections.shown(context.now), cluster.level()),
-    );
-    *told = Told {
-        at: Some(context.now),
-        left_out: 0,
+    match context.state.channels.is_empty() {
+        true => Ok(()),
+        false => channels::publish(context, occasion, own),
+    }
+}
+
+/// The event under which `notify` wants to hear about the occasion.
+fn choose(
+    notify: &Notify,
+    occasion: &Occasion<'_>,
+    memory: Option<&Memory>,
+    now: Timestamp,
+) -> Option<NoticeEvent> {
+    let applies = |event: &NoticeEvent| match (*event, occasion.news) {
+        // An early recovery waits for a later success, which limits the messages about a job that keeps changing.
+        (NoticeEvent::Recovered, _) => {
+            memory.is_some_and(|sent| has_problem(sent) && !is_early(notify, sent, *event, now))
+        }
+        (_, News::RunningLong { passed, .. }) => notify
+            .running_longer_than
+            .is_some_and(|limit| (passed.0..=passed.1).contains(&limit)),
+        _ => true,
     };
+    let events = occasion.events.iter().copied();
+    events
+        .filter(|event| notify.on.contains(event))
+        .find(applies)
+}
+
+fn is_early(notify: &Notify, memory: &Memory, event: NoticeEvent, now: Timestamp) -> bool {
+    let latest = memory.get(&event).and_then(|told| told.at);
+    latest.is_some_and(|at| now < at.plus(notify.at_most_every))
+}
+
+/// Records a notification that is sent at `sent_at`, or left out. For one that is sent, returns how many were left out before it.
+fn record(memory: &mut Memory, event: NoticeEvent, sent_at: Option<Timestamp>) -> Option<u64> {
+    if event == NoticeEvent::Recovered && sent_at.is_some() {
+        memory.retain(|event, _| !is_problem(*event));
+    }
+    let told = memory.entry(event).or_default();
+    if sent_at.is_none() {
+        told.left_out = told.left_out.saturating_add(1);
+        return None;
+    }
+    told.at = sent_at;
+    Some(std::mem::take(&mut told.left_out))
+}
+
+fn payload_now(
+    context: &Context<'_>,
+    notify: &Notify,
+    occasion: &Occasion<'_>,
+    (event, left_out): (NoticeEvent, u64),
+) -> Result<Vec<u8>, Fault> {
+    let tenant = context.state.tenants.get(&occasion.subject.tenant());
+    let tenant = tenant.ok_or_else(|| Fault::invariant("a notification without a tenant"))?;
+    let cluster = &context.state.cluster;
+    Ok(payload(
+        notify,
+        (event, tenant.id.as_str(), occasion.subject),
+        (&occasion.news, left_out),
+        (cluster.corrections.shown(context.now), cluster.level()),
+    ))
+}
+
+/// Creates a notification, for which [`has_room`] has found room.
+fn create(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    notify: &Notify,
+    template: JobTemplate,
+) -> Result<(), Fault> {
     let queue = context.ensure_queue(&notify.queue, Some(tenant));
     let new = NewExecution {
         tenant,
@@ -176,7 +224,7 @@ fn tell(
         id: None,
         occurrence: None,
         cause: Cause::Notification,
-        template: template(notify, payload),
+        template,
         due_at: context.now,
         unique_key: None,
         traceparent: None,

@@ -9,6 +9,7 @@ mod admin;
 mod almanac;
 mod attempts;
 mod brakes;
+mod channels;
 mod control;
 mod dead_letters;
 mod dependencies;
@@ -45,6 +46,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
 use punctual_model::almanac::{Calendar, Zones};
 use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::channel::{Channel, Subscriber};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{AdminCommand, PauseScope};
 use punctual_model::command::control::ControlCommand;
@@ -150,6 +152,7 @@ struct Model {
     limits: Named<Limits>,
     throttles: BTreeMap<PauseScope, Throttle>,
     brakes: BTreeMap<BrakeScope, Brake>,
+    channels: BTreeMap<crate::channels::ChannelKey, Channel>,
     schedules: Named<Planned>,
     calendars: Named<Calendar>,
     zones: Zones,
@@ -181,6 +184,7 @@ impl Model {
             revision: Revision::default(),
             rate_tat_ns: 0,
             deletion: None,
+            notify: None,
             label_index: Default::default(),
         };
         let queue = Queue {
@@ -192,6 +196,7 @@ impl Model {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: None,
+            notify: None,
             log_max_bytes: None,
         };
         Self {
@@ -204,6 +209,7 @@ impl Model {
             limits: Named::new(),
             throttles: BTreeMap::new(),
             brakes: BTreeMap::new(),
+            channels: BTreeMap::new(),
             schedules: Named::new(),
             calendars: Named::new(),
             zones: Zones::default(),
@@ -335,6 +341,11 @@ impl Model {
     fn scope(&self, command: &Command) -> u32 {
         let name = match command {
             Command::Admin(AdminCommand::PutKey(c)) => &c.tenant,
+            Command::Admin(AdminCommand::PutChannel(c)) => &c.tenant,
+            Command::Admin(AdminCommand::PutSubscription(c)) => match &c.subscriber {
+                Subscriber::Tenant(tenant) => tenant,
+                Subscriber::Queue(_) => return 0,
+            },
             Command::Admin(AdminCommand::PutIndexedLabels(c)) => &c.tenant,
             Command::Admin(AdminCommand::PutBrake(c)) => match &c.scope {
                 BrakeScope::Key { tenant, .. } => tenant,
@@ -401,6 +412,7 @@ impl Model {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: by.map(TenantNo).filter(|_| self.cluster.level() > 2),
+            notify: None,
             log_max_bytes: None,
         };
         self.queues.insert(no, row);

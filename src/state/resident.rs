@@ -14,19 +14,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::channels::ChannelKey;
 use crate::machine::Applied;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{
-    ExecutionId, QueueId, QueueNo, Revision, TenantId, TenantNo, TokenId, WorkerId,
+    ChannelId, ExecutionId, QueueId, QueueNo, Revision, TenantId, TenantNo, TokenId, WorkerId,
 };
 use punctual_base::time::Timestamp;
 use punctual_model::access::{SecretHash, Token};
 use punctual_model::almanac::Almanac;
 use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::channel::{Channel, Subscriber};
 use punctual_model::cluster::{AppliedRow, ClusterState, Position};
 use punctual_model::command::admin::PauseScope;
 use punctual_model::feed::FeedState;
 use punctual_model::lease::Lease;
+use punctual_model::notice::Notify;
 use punctual_model::operation::{Operation, OperationId};
 use punctual_model::queue::{DeletedQueue, KeyState, LineCounts, Queue, QueueSpec};
 use punctual_model::tenant::{Tenant, TenantSpec, TenantUsage};
@@ -75,6 +78,8 @@ pub struct Resident {
     pub operations: BTreeMap<OperationId, Operation>,
     /// Brakes, released ones too.
     pub brakes: BTreeMap<BrakeScope, Brake>,
+    /// Channels by tenant and name.
+    pub channels: BTreeMap<ChannelKey, Channel>,
     /// Derived: tokens by the beginning of the hash of each of their secrets.
     pub token_marks: BTreeMap<u64, TokenId>,
     /// Counts by line.
@@ -142,6 +147,10 @@ impl Resident {
             state.brakes.insert(row.scope.clone(), row);
             Ok(())
         })?;
+        each(view, Family::Meta, keys::CHANNEL, |_, row: Channel| {
+            state.channels.insert((row.tenant, row.id.clone()), row);
+            Ok(())
+        })?;
         each(view, Family::Meta, keys::USAGE, |key, row: TenantUsage| {
             state.usage.insert(TenantNo(number(key, 0)?), row);
             Ok(())
@@ -186,6 +195,7 @@ impl Resident {
                 revision: Revision::default(),
                 rate_tat_ns: 0,
                 deletion: None,
+                notify: None,
                 label_index: Default::default(),
             };
             self.insert_tenant(TenantNo::DEFAULT, row);
@@ -200,6 +210,7 @@ impl Resident {
                 rate_tat_ns: 0,
                 dead_letters: None,
                 created_by: None,
+                notify: None,
                 log_max_bytes: None,
             };
             self.insert_queue(QueueNo::DEFAULT, row);
@@ -339,6 +350,30 @@ impl Resident {
     #[must_use]
     pub fn lease_ends_at(&self, lease: &Lease) -> Timestamp {
         lease.ends_at(self.cluster.took_office_at)
+    }
+
+    /// Log time at which the leader has to look at `lease`: when it ends or becomes overdue.
+    #[must_use]
+    pub fn lease_wakes_at(&self, lease: &Lease) -> Timestamp {
+        let ends_at = self.lease_ends_at(lease);
+        lease.overdue_at.map_or(ends_at, |at| at.min(ends_at))
+    }
+
+    /// A tenant's channel.
+    #[must_use]
+    pub fn channel(&self, tenant: &TenantId, id: &ChannelId) -> Option<&Channel> {
+        let no = self.tenant_numbers.get(tenant)?;
+        self.channels.get(&(*no, id.clone()))
+    }
+
+    /// The notification settings of a tenant or queue.
+    #[must_use]
+    pub fn subscription(&self, subscriber: &Subscriber) -> Option<&Notify> {
+        let settings = match subscriber {
+            Subscriber::Tenant(id) => &self.tenants.get(self.tenant_numbers.get(id)?)?.notify,
+            Subscriber::Queue(id) => &self.queues.get(self.queue_numbers.get(id)?)?.notify,
+        };
+        settings.as_deref()
     }
 
     /// Live leases in a queue, over tenants.

@@ -307,6 +307,7 @@ fn remove_tenant(context: &mut Context<'_>, no: TenantNo, name: &TenantId) -> Re
         .troubled
         .retain(|(tenant, _)| *tenant != no);
     crate::almanac::remove_all(context, no);
+    crate::channels::remove_all(context, no);
     context.remove_tenant(no);
     context.effects.push(Effect::ReviewAdmission);
     let mut key = keys::deleted_tenants(audit::class(), audit::class().bucket(context.now));

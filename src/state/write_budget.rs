@@ -323,6 +323,8 @@ fn notices(measured: &mut Measured) {
         requires: BTreeMap::new(),
         before: Vec::new(),
         after: Vec::new(),
+        running_longer_than: None,
+        channels: std::collections::BTreeSet::new(),
     });
     world.put_seen(put);
     measured.note("schedule created, with an alarm", &world);

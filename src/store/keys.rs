@@ -40,6 +40,8 @@ pub const TOKEN: u8 = b'a';
 pub const OPERATION: u8 = b'o';
 /// First byte of a brake in `meta`.
 pub const BRAKE: u8 = b'b';
+/// First byte of a channel in `meta`.
+pub const CHANNEL: u8 = b'd';
 /// First byte of a line's counts in `meta`.
 pub const COUNTS: u8 = b'c';
 /// First byte of a concurrency key's state in `meta`.
@@ -132,6 +134,12 @@ pub fn token(id: &TokenId) -> Vec<u8> {
 pub fn throttle(scope: &PauseScope) -> Vec<u8> {
     let (noun, name) = scope.words();
     [&[THROTTLE], noun.as_bytes(), &[0], name.as_bytes()].concat()
+}
+
+/// `meta`: a channel.
+#[must_use]
+pub fn channel(tenant: TenantNo, name: &str) -> Vec<u8> {
+    named(CHANNEL, tenant, name)
 }
 
 /// `meta`: a brake.

@@ -45,6 +45,7 @@ mod backup;
 mod batch;
 mod brake;
 mod calendar;
+mod channel;
 mod cluster;
 mod dead_letters;
 mod drift;
@@ -62,6 +63,7 @@ mod label_index;
 mod lease;
 pub mod limits;
 mod logs;
+mod manifest_kinds;
 mod notify;
 mod operation;
 mod overview;
@@ -85,6 +87,7 @@ pub use backup::BackupStatus;
 pub use batch::{KeyedBatch, KeyedResult, KeyedResults};
 pub use brake::{Brake, BrakeStatus};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
+pub use channel::{Channel, ChannelStatus, ChannelTest, ChannelType};
 pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,
     LeaderClock, Member, TransferLeadership, Transferred,

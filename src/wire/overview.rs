@@ -11,7 +11,7 @@ use crate::Instant;
 )]
 #[serde(rename_all = "snake_case")]
 pub enum ConcernObject {
-    /// Nodes, the leader's disk, the clock, a pause of everything, or firing that is late.
+    /// Nodes, the leader's disk, the clock, a pause of everything, firing that is late, or a channel that cannot deliver.
     #[default]
     Cluster,
     /// A group of dead letters that has grown in the last day.
@@ -38,9 +38,9 @@ pub struct Concern {
     pub object: ConcernObject,
     /// The object's tenant; `null` for the cluster and for queues.
     pub tenant: Option<String>,
-    /// Name of the group, schedule, queue, operation or provider; empty for the cluster.
+    /// Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself.
     pub id: String,
-    /// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `awaiting_approval`, or a sync state.
+    /// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a sync state.
     pub condition: String,
     /// How many executions, resources or plans it is about, where that is known; else 0.
     pub count: u64,

@@ -11,12 +11,13 @@ use crate::{
 
 /// What one object should be.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
+#[serde(default, from = "crate::manifest_kinds::Written")]
 pub struct Manifest {
-    /// What it describes.
+    /// What it describes. A request may also say `Channel`. In responses, a channel has no `kind`, and its `name` is
+    /// `Channel/tenant/name`; requests may use that form too.
     #[schema(required)]
     pub kind: Option<ResourceKind>,
-    /// `tenant/name` for a schedule or a calendar.
+    /// `tenant/name` for a schedule, a calendar or a channel.
     #[schema(required)]
     pub name: String,
     /// The body of the object's `PUT`, a `PolicySpec`, a `ProviderSpec`, or a job in the form of its provider.

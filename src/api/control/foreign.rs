@@ -62,7 +62,7 @@ pub(super) fn options(
         return None;
     };
     check_name(issues, &at.key("provider"), provider);
-    if manifest.kind != Some(ResourceKind::Schedule) {
+    if manifest.kind != ResourceKind::Schedule.released() {
         issues.add(
             &at.key("provider"),
             "not_supported",

@@ -76,7 +76,7 @@ pub fn spell_out(manifest: &mut Manifest, queues: &Defaults) {
         .provider
         .as_deref()
         .is_none_or(|name| name == NATIVE);
-    if manifest.kind == Some(ResourceKind::Schedule) && is_native && spec.is_object() {
+    if manifest.kind == ResourceKind::Schedule.released() && is_native && spec.is_object() {
         for (field, _) in left_out(&spec, queues) {
             spec[field.as_str()] = match field.as_str() {
                 "priority" => json!(crate::defaults::PRIORITY),

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{foreign, policy, provider};
+use super::{channels, foreign, policy, provider};
 use crate::body;
 use crate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
 use crate::convert::rule::RuleContext;
@@ -177,7 +177,7 @@ impl Checker {
         at: &At<'_>,
         manifest: &wire::Manifest,
     ) -> Option<(ResourceName, DesiredState)> {
-        let Some(kind) = manifest.kind else {
+        let Some((kind, name)) = manifest.resource() else {
             issues.add(
                 &at.key("kind"),
                 "required",
@@ -200,8 +200,11 @@ impl Checker {
                 "a policy or a provider exists only as a manifest; leave it out",
             );
         }
-        let has_tenant = matches!(kind, ResourceKind::Schedule | ResourceKind::Calendar);
-        if has_tenant && !manifest.name.contains('/') {
+        let has_tenant = matches!(
+            kind,
+            ResourceKind::Schedule | ResourceKind::Calendar | ResourceKind::Channel
+        );
+        if has_tenant && !name.contains('/') {
             issues.add(
                 &at.key("name"),
                 "invalid_name",
@@ -209,14 +212,13 @@ impl Checker {
             );
             return None;
         }
-        if !manifest
-            .name
+        if !name
             .splitn(1 + usize::from(has_tenant), '/')
             .all(|part| check_name(issues, &at.key("name"), part))
         {
             return None;
         }
-        let name = ResourceName::new(kind, &manifest.name);
+        let name = ResourceName::new(kind, name);
         let spec = parsed(&manifest.spec).and_then(|spec| match foreign {
             Some(_) => self.job(&spec),
             None => self.canonical(&name, &spec),
@@ -256,7 +258,9 @@ impl Checker {
         } else {
             spec.to_string()
         };
-        let (mut whole, defaults) = match name.kind {
+        let (text, notify) = channels::split(name, text)?;
+        let (whole, defaults) = match name.kind {
+            ResourceKind::Channel => (channels::canonical(name, &text)?, Value::Null),
             ResourceKind::Tenant => {
                 let id = id(TenantId::new(&name.name))?;
                 let spec = converted(&text, |issues, wire| tenant_spec(issues, &wire, &id))?;
@@ -293,6 +297,7 @@ impl Checker {
                 (whole, json!({"status": "active"}))
             }
         };
+        let mut whole = channels::join(whole, notify.as_ref())?;
         strip(&mut whole, &defaults);
         let (text, mut issues) = (whole.to_string(), Issues::default());
         issues.length(

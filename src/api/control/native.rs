@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::manifest::{Checker, calendar_id, converted, id, schedule_id, value};
-use super::policy;
+use super::{channels, policy};
 use crate::actions::Purpose;
 use crate::actions::schedules::{Body, Put};
 use crate::call::Call;
@@ -78,10 +78,14 @@ pub(super) fn observe(
                 .and_then(|no| reader.almanac.versions(*no, id.as_str()).first());
             row.map(|row| (row.revision, value(&calendars::spec_out(&row.spec))))
         }
+        ResourceKind::Channel => channels::observe(reader, name),
         ResourceKind::Policy | ResourceKind::Provider => None,
     };
     found
-        .map(|(revision, shown)| Ok((revision, checker.canonical(name, &shown?)?)))
+        .map(|(revision, shown)| {
+            let shown = channels::join(shown?, channels::present(reader, name))?;
+            Ok((revision, checker.canonical(name, &shown)?))
+        })
         .transpose()
 }
 
@@ -116,8 +120,10 @@ impl Api {
     ) -> Result<Option<PlanItem>, Error> {
         // Apply compares the change's base.
         let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
-        let spec = change.after.as_ref().map(|after| after.spec.as_str());
-        match (change.name.kind, spec) {
+        let spec = change.after.as_ref().map(|after| after.spec.clone());
+        let spec = spec.map(|spec| channels::split(&change.name, spec));
+        let (spec, notify) = spec.transpose()?.unzip();
+        match (change.name.kind, spec.as_deref()) {
             _ if change.action == ChangeAction::Release || change.is_foreign() => {}
             (ResourceKind::Provider, _) => return self.provider_item(call, change).map(Some),
             (ResourceKind::Schedule, _) => {
@@ -153,6 +159,9 @@ impl Api {
                     expect,
                 }));
             }
+            (ResourceKind::Channel, Some(spec)) => {
+                item.writes.push(channels::write(&change.name, spec)?)
+            }
             (ResourceKind::Policy, Some(spec)) => {
                 let version =
                     policy::version(&At::Root, name, policy::read(spec)?, &self.active_zones())?;
@@ -169,7 +178,11 @@ impl Api {
                 });
             }
             // They serve on while they are held.
-            (ResourceKind::Tenant | ResourceKind::Queue | ResourceKind::Calendar, None) => {}
+            (_, None) => {}
+        }
+        if let Some(notify) = notify.filter(|_| !item.writes.is_empty()) {
+            item.writes
+                .extend(channels::subscribe(&self.state(call), &change.name, notify));
         }
         Ok(Some(item))
     }

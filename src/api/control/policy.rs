@@ -128,7 +128,10 @@ fn scope(issues: &mut Issues, at: &At<'_>, wire: wire::PolicyScope) -> PolicySco
     PolicyScope {
         collections: globs(issues, &at.key("collections"), wire.collections),
         tenants: globs(issues, &at.key("tenants"), wire.tenants),
-        kinds: list(issues, &at.key("kinds"), wire.kinds),
+        kinds: list(issues, &at.key("kinds"), wire.kinds)
+            .into_iter()
+            .map(Into::into)
+            .collect(),
         classes: globs(issues, &at.key("classes"), wire.classes),
         regions: globs(issues, &at.key("regions"), wire.regions),
         providers: globs(issues, &at.key("providers"), wire.providers),

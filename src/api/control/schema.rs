@@ -36,6 +36,9 @@ pub fn json_schema() -> Value {
         fields.retain(|field, _| {
             *kind == ResourceKind::Policy || !SET_BY_SERVER.contains(&field.as_str())
         });
+        if matches!(kind, ResourceKind::Tenant | ResourceKind::Queue) {
+            fields.insert("notify".to_owned(), reference("Notify"));
+        }
         by_kind.push(json!({
             "if": {"properties": {"kind": {"const": kind}, "provider": {"enum": ["native", null]}}, "required": ["kind"]},
             "then": {"properties": {"spec": reference(name)}},
@@ -43,6 +46,8 @@ pub fn json_schema() -> Value {
     }
     if let Some(manifest) = all.get_mut("Manifest") {
         manifest["allOf"] = by_kind.into();
+        manifest["properties"]["kind"] =
+            json!({"description": "What it describes.", "enum": ResourceKind::ALL});
     }
     let reached = reached(all);
     json!({

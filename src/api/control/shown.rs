@@ -296,7 +296,9 @@ pub(crate) fn changes(
                 .chain(&change.after)
                 .any(|side| side.foreign.is_some());
         let hidden = !rights.sees_payloads()
-            && (is_of_job || PAYLOADS.iter().any(|secret| path.starts_with(secret)));
+            && (is_of_job
+                || change.name.kind == ResourceKind::Channel
+                || PAYLOADS.iter().any(|secret| path.starts_with(secret)));
         let [before, after] = [before, after].map(|value| {
             Json::from_value(&value)
                 .ok()
@@ -346,12 +348,12 @@ pub(crate) fn resource(rights: &Rights, row: &ResourceSpec) -> wire::ResourceSpe
         tenant: row.name.tenant().map(str::to_owned),
         collection: row.collection.clone(),
         desired_state: wire::Manifest {
-            kind: Some(row.name.kind),
-            name: row.name.name.clone(),
+            kind: row.name.kind.released(),
+            name: wire::Manifest::of(row.name.kind, &row.name.name).name,
             spec: match rights.sees_payloads()
                 || !matches!(
                     row.name.kind,
-                    ResourceKind::Schedule | ResourceKind::Provider
+                    ResourceKind::Schedule | ResourceKind::Provider | ResourceKind::Channel
                 ) {
                 true => Json::from_stored(desired.spec.as_bytes()),
                 false => Json::null(),

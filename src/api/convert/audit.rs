@@ -10,6 +10,7 @@ use punctual_wire as wire;
 pub const OBJECTS: &[&str] = &[
     "schedule",
     "calendar",
+    "channel",
     "tzdata",
     "execution",
     "operation",
@@ -55,7 +56,7 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
     let (target, _) = split_target(record);
     let object = record.action.split('.').next().unwrap_or_default();
     let (tenant, id) = match object {
-        "schedule" | "calendar" | "execution" | "operation" | "lease" | "key" => {
+        "schedule" | "calendar" | "channel" | "execution" | "operation" | "lease" | "key" => {
             match target.split_once('/') {
                 Some((tenant, id)) => (Some(tenant), id),
                 None => (None, target),

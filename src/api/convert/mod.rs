@@ -7,6 +7,7 @@
 
 pub mod audit;
 pub mod brake;
+pub mod channel;
 pub mod execution;
 pub mod http_call;
 pub mod json;

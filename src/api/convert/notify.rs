@@ -9,14 +9,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::convert::{http_call, kind, queue_name};
 use crate::defaults;
 use crate::issues::{At, Issues};
-use punctual_base::ids::{Kind, QueueId};
+use punctual_base::ids::{ChannelId, Kind, QueueId};
 use punctual_base::time::{Millis, duration};
-use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_model::channel;
+use punctual_model::notice::{NoticeEvent, Notify, is_problem};
 use punctual_wire::http_call::{KIND, LABEL};
 use punctual_wire::{self as wire, HttpCall, HttpPayload, Json, Span, limits};
 
-/// Begins the event that has a duration.
-const WITHIN: &str = "not_succeeded_within:";
+/// The events that have a duration, with the start of their word.
+const TIMED: [(NoticeEvent, &str, &limits::Bound); 2] = [
+    (
+        NoticeEvent::NotSucceeded,
+        "not_succeeded_within:",
+        &limits::NOT_SUCCEEDED_MS,
+    ),
+    (
+        NoticeEvent::RunningLong,
+        "running_longer_than:",
+        &limits::RUNNING_LONGER_MS,
+    ),
+];
+
+/// An event as it is written, with `duration` if it has one.
+fn word(event: NoticeEvent, duration: Option<Millis>) -> String {
+    match TIMED.iter().find(|timed| timed.0 == event).zip(duration) {
+        Some(((_, start, _), span)) => format!("{start}{}", duration::format(span)),
+        None => event.as_str().to_owned(),
+    }
+}
 
 /// Whose notices they are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,17 +47,22 @@ pub enum Teller {
     Schedule,
     /// Tells of itself.
     Brake,
+    /// A tenant or queue, which reports on all its jobs.
+    Group,
 }
 
 impl Teller {
     fn tells(self, event: NoticeEvent) -> bool {
         match event {
-            NoticeEvent::Succeeded | NoticeEvent::DeadLettered | NoticeEvent::Failed => {
-                self != Self::Brake
+            NoticeEvent::Succeeded
+            | NoticeEvent::DeadLettered
+            | NoticeEvent::Failed
+            | NoticeEvent::Recovered
+            | NoticeEvent::RunningLong => self != Self::Brake,
+            NoticeEvent::Skipped | NoticeEvent::PausedItself => {
+                matches!(self, Self::Schedule | Self::Group)
             }
-            NoticeEvent::Skipped | NoticeEvent::PausedItself | NoticeEvent::NotSucceeded => {
-                self == Self::Schedule
-            }
+            NoticeEvent::NotSucceeded => self == Self::Schedule,
             NoticeEvent::BrakeEngaged | NoticeEvent::BrakeReleased => self == Self::Brake,
         }
     }
@@ -45,10 +70,7 @@ impl Teller {
     /// All that it tells, for messages.
     fn words(self) -> String {
         let told = NoticeEvent::ALL.iter().filter(|event| self.tells(**event));
-        let words = told.map(|event| match event {
-            NoticeEvent::NotSucceeded => format!("{WITHIN}2h"),
-            _ => event.as_str().to_owned(),
-        });
+        let words = told.map(|event| word(*event, Some(Millis::hours(2))));
         words.collect::<Vec<_>>().join(", ")
     }
 }
@@ -63,19 +85,34 @@ pub fn asked(
     if wire == wire::Notify::default() {
         return None;
     }
-    let usual = match teller {
-        Teller::Brake => NoticeEvent::BrakeEngaged,
-        _ => NoticeEvent::Failed,
+    let channels = channels(issues, &at.key("channels"), &wire);
+    let has_channels = wire.channels().next().is_some();
+    let usual: &[&str] = match (teller, has_channels) {
+        (Teller::Brake, true) => &["brake_engaged", "brake_released"],
+        (_, true) => &["failed", "recovered"],
+        _ if wire.http.is_none() => &[],
+        (Teller::Brake, false) => &["brake_engaged"],
+        (_, false) => &["failed"],
     };
-    let words = wire
-        .on
-        .or_else(|| wire.http.is_some().then(|| vec![usual.as_str().to_owned()]));
-    let (on, within) = events(
-        issues,
-        &at.key("on"),
-        words.as_deref().unwrap_or_default(),
-        teller,
-    );
+    let usual = || usual.iter().map(|word| (*word).to_owned()).collect();
+    let words: Vec<String> = wire.events().unwrap_or_else(usual);
+    let on = events(issues, &at.key("on"), &words, teller);
+    if on.contains_key(&NoticeEvent::Recovered) {
+        if !on.keys().copied().any(is_problem) {
+            let detail =
+                "recovered follows a notification about a problem, so add an event such as failed";
+            issues.add(&at.key("on"), "contradiction", detail);
+        } else if teller == Teller::Submission && !has_channels {
+            let detail =
+                "a one-off job can report recovered only to channels; add one, or remove the event";
+            issues.add(&at.key("on"), "contradiction", detail);
+        }
+    }
+    let only_channels = has_channels && wire.http.is_none();
+    let kind = wire
+        .kind
+        .as_deref()
+        .or(only_channels.then_some(channel::KIND));
     let queue = match wire.queue.as_deref() {
         None => Some(QueueId::default_queue()),
         Some(text) => queue_name(issues, &at.key("queue"), text),
@@ -84,11 +121,13 @@ pub fn asked(
         issues.span(&at.key("at_most_every"), span, &limits::NOTICE_EVERY_MS)
     });
     let mut notify = Notify {
-        on,
-        not_succeeded_within: within,
+        on: on.keys().copied().collect(),
+        not_succeeded_within: on.get(&NoticeEvent::NotSucceeded).copied().flatten(),
+        running_longer_than: on.get(&NoticeEvent::RunningLong).copied().flatten(),
+        channels,
         at_most_every,
         queue: queue?,
-        kind: handler(issues, at, wire.kind.as_deref(), wire.http.is_some())?,
+        kind: handler(issues, at, kind, wire.http.is_some())?,
         requires: BTreeMap::new(),
         before: Vec::new(),
         after: Vec::new(),
@@ -107,13 +146,36 @@ pub fn asked(
     Some(notify)
 }
 
+/// The settings of a tenant or queue, which can notify only channels. `None`: no settings, or something was noted.
+pub fn shared(issues: &mut Issues, at: &At<'_>, wire: wire::Notify) -> Option<Notify> {
+    for (field, is_set) in [("kind", wire.kind.is_some()), ("http", wire.http.is_some())] {
+        if is_set {
+            let detail = "cannot be set for a tenant or queue; use a channel of the type webhook";
+            issues.add(&at.key(field), "invalid", detail);
+        }
+    }
+    if wire != wire::Notify::default() && wire.channels().next().is_none() {
+        let detail = "is required: the channels to notify";
+        issues.add(&at.key("channels"), "required", detail);
+    }
+    asked(issues, at, wire, Teller::Group)
+}
+
+fn channels(issues: &mut Issues, at: &At<'_>, wire: &wire::Notify) -> BTreeSet<ChannelId> {
+    issues.length(at, wire.channels().count(), &limits::NOTIFY_CHANNELS);
+    let names = wire.channels().enumerate();
+    let ids = names.filter_map(|(i, text)| super::name(issues, &at.index(i), text, ChannelId::new));
+    ids.collect()
+}
+
+/// Each event with its duration, if it has one.
 fn events(
     issues: &mut Issues,
     at: &At<'_>,
     words: &[String],
     teller: Teller,
-) -> (BTreeSet<NoticeEvent>, Option<Millis>) {
-    let (mut on, mut within) = (BTreeSet::new(), None);
+) -> BTreeMap<NoticeEvent, Option<Millis>> {
+    let mut on = BTreeMap::new();
     if words.is_empty() {
         issues.add(
             at,
@@ -126,23 +188,24 @@ fn events(
     }
     for (index, word) in words.iter().enumerate() {
         let place = at.index(index);
-        let event = match word.strip_prefix(WITHIN) {
-            Some(span) => match duration::parse(span) {
-                Ok(span) => {
-                    let span = issues.span(&place, Span(span), &limits::NOT_SUCCEEDED_MS);
-                    within = Some(span);
-                    Some(NoticeEvent::NotSucceeded)
-                }
+        let mut timed = TIMED.iter();
+        let timed = timed
+            .find_map(|(event, start, bound)| Some((*event, word.strip_prefix(*start)?, *bound)));
+        let event = match timed {
+            Some((event, span, bound)) => match duration::parse(span) {
+                Ok(span) => Some((event, Some(issues.span(&place, Span(span), bound)))),
                 Err(why) => {
                     issues.add(&place, "invalid", format!("{span:?}: {why}"));
                     continue;
                 }
             },
-            None => NoticeEvent::from_word(word).filter(|e| *e != NoticeEvent::NotSucceeded),
+            None => NoticeEvent::from_word(word)
+                .filter(|event| TIMED.iter().all(|timed| timed.0 != *event))
+                .map(|event| (event, None)),
         };
         match event {
-            Some(event) if teller.tells(event) => {
-                on.insert(event);
+            Some((event, span)) if teller.tells(event) => {
+                on.insert(event, span);
             }
             _ => {
                 let detail = format!(
@@ -153,7 +216,7 @@ fn events(
             }
         }
     }
-    (on, within)
+    on
 }
 
 fn handler(issues: &mut Issues, at: &At<'_>, given: Option<&str>, is_call: bool) -> Option<Kind> {
@@ -180,11 +243,9 @@ fn around(call: HttpCall) -> Option<(Vec<u8>, Vec<u8>)> {
 
 #[must_use]
 pub fn shown(notify: &Notify, is_basic: bool) -> wire::Notify {
-    let word = |event: &NoticeEvent| match (event, notify.not_succeeded_within) {
-        (NoticeEvent::NotSucceeded, Some(within)) => {
-            format!("{WITHIN}{}", duration::format(within))
-        }
-        (event, _) => event.as_str().to_owned(),
+    let word = |event: &NoticeEvent| match event {
+        NoticeEvent::RunningLong => word(*event, notify.running_longer_than),
+        _ => word(*event, notify.not_succeeded_within),
     };
     let payload = [notify.before.as_slice(), b"null", &notify.after].concat();
     let call = Json::from_stored(&payload).parse::<HttpPayload>().ok();
@@ -192,8 +253,9 @@ pub fn shown(notify: &Notify, is_basic: bool) -> wire::Notify {
     wire::Notify {
         on: Some(notify.on.iter().map(word).collect()),
         queue: Some(notify.queue.to_string()),
-        kind: (!is_call).then(|| notify.kind.to_string()),
+        kind: (!is_call && notify.has_own_destination()).then(|| notify.kind.to_string()),
         http: call.map(|payload| payload.http).filter(|_| !is_basic),
         at_most_every: Some(notify.at_most_every.into()),
     }
+    .with_channels(notify.channels.iter().map(ChannelId::as_str))
 }

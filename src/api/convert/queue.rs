@@ -320,6 +320,7 @@ mod tests {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: None,
+            notify: None,
             log_max_bytes: None,
         };
         let again = queue_spec(&mut issues, queue_out(&row, wire::Backlog::default()), &id);

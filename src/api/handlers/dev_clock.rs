@@ -105,7 +105,7 @@ fn first_lease_end(api: &Api) -> Option<Timestamp> {
     state
         .leases
         .values()
-        .map(|lease| state.lease_ends_at(lease))
+        .map(|lease| state.lease_wakes_at(lease))
         .min()
 }
 

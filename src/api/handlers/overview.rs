@@ -62,6 +62,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             look.schedules()?,
             look.queues()?,
             look.operations(),
+            super::channels::concerns(api, &call.rights),
         ]
         .concat();
         let mut answer = wire::Overview::default();

@@ -27,6 +27,10 @@ const EDITS: &[&str] = &[
     "putTenant",
     "putCalendar",
     "deleteCalendar",
+    "putChannel",
+    "deleteChannel",
+    "putTenantNotify",
+    "putQueueNotify",
 ];
 
 /// Gives such a call its parameter.

@@ -188,6 +188,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         Quota::Tenants
         | Quota::Queues
         | Quota::Calendars
+        | Quota::Channels
         | Quota::Keys
         | Quota::Resources
         | Quota::Policies
@@ -202,6 +203,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         Quota::Keys => limits::KEYS.max,
         Quota::Throttles => limits::THROTTLES.max,
         Quota::Brakes => limits::BRAKES.max,
+        Quota::Channels => limits::CHANNELS.max,
         Quota::Tokens => limits::TOKENS_MAX.max,
         _ => limit,
     };

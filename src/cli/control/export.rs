@@ -21,8 +21,8 @@ use punctual_api::control::manifest::SET_BY_SERVER;
 use punctual_api::convert::json::is_readable;
 use punctual_client::{Call, Client, Error, Method};
 use punctual_import::manifests::quote;
-use punctual_model::control::{NATIVE, ResourceName};
-use punctual_wire::{Json, Manifest, ResourceKind, system};
+use punctual_model::control::{NATIVE, ResourceKind, ResourceName};
+use punctual_wire::{Json, Manifest, system};
 
 const KEY_MAX: usize = 1_000;
 
@@ -105,8 +105,9 @@ impl Export {
     ) -> Result<Code, Failure> {
         let mut paths = Vec::new();
         for manifest in manifests {
-            let kind = manifest.kind.unwrap_or_default().as_str().to_lowercase();
-            let path = self.dir.join(format!("{kind}/{}.yaml", manifest.name));
+            let (kind, name) = manifest.resource().unwrap_or_default();
+            let kind = kind.as_str().to_lowercase();
+            let path = self.dir.join(format!("{kind}/{name}.yaml"));
             if path.exists() || manifest.name.split('/').any(|part| part == "..") {
                 return Err(Failure::usage(format!(
                     "{} exists; export into another directory",
@@ -121,7 +122,7 @@ impl Export {
                 .map_or(Ok(()), fs::create_dir_all)
                 .and_then(|()| fs::File::create_new(path));
             let mut text = yaml(manifest);
-            let is_schedule = manifest.kind == Some(ResourceKind::Schedule);
+            let is_schedule = manifest.kind == ResourceKind::Schedule.released();
             let fields = outdated.get(&manifest.name).filter(|_| is_schedule);
             for (field, value) in fields.into_iter().flatten() {
                 // `spec` comes last in the file.
@@ -173,7 +174,7 @@ impl Export {
             {
                 continue;
             }
-            if object["view"] == "basic" {
+            if object["view"] == "basic" || is_redacted_channel(&name, &object) {
                 return Err(blind());
             }
             if let Some(fields) = object.as_object_mut() {
@@ -188,10 +189,8 @@ impl Export {
             // These come into being by themselves.
             if spec != "{}" || (name.kind != ResourceKind::Queue && name.name != "default") {
                 manifests.push(Manifest {
-                    kind: Some(name.kind),
-                    name: name.name,
                     spec: Json::from_stored(spec.as_bytes()),
-                    ..Manifest::default()
+                    ..Manifest::of(name.kind, &name.name)
                 });
             }
         }
@@ -234,17 +233,52 @@ impl Export {
                     );
                 }
             }
+            // A server from before channels does not have this endpoint.
+            let path = format!("tenants/{owner}channels");
+            match list(ResourceKind::Channel, &path, &owner, "channel").await {
+                Err(error) if error.status() == Some(404) => {}
+                channels => objects.extend(channels?),
+            }
             objects.push((tenant, object));
         }
+        add_notify(client, &mut objects).await?;
         Ok(objects)
     }
 }
 
+/// Every channel has a URL or a key, unless the token may not see them.
+fn is_redacted_channel(name: &ResourceName, object: &Value) -> bool {
+    name.kind == ResourceKind::Channel && object["url"].is_null() && object["key"].is_null()
+}
+
+/// Adds the notification settings of tenants and queues, which have their own endpoint.
+async fn add_notify(client: &Client, objects: &mut [(ResourceName, Fields)]) -> Result<(), Error> {
+    if objects
+        .iter()
+        .all(|(name, _)| name.kind != ResourceKind::Channel)
+    {
+        return Ok(());
+    }
+    for (name, fields) in objects {
+        let noun = match name.kind {
+            ResourceKind::Tenant => "tenants",
+            ResourceKind::Queue => "queues",
+            _ => continue,
+        };
+        let call = Call::new(Method::Get, format!("/v1/{noun}/{}/notify", name.name));
+        fields.insert("notify".to_owned(), client.call(call).await?);
+    }
+    Ok(())
+}
+
 pub(super) fn yaml(manifest: &Manifest) -> String {
-    let (fields, mut text) = (
+    let (mut fields, mut text) = (
         serde_json::to_value(manifest).unwrap_or_default(),
         String::new(),
     );
+    if let Some((kind, name)) = manifest.resource() {
+        (fields["kind"], fields["name"]) = (kind.as_str().into(), name.into());
+    }
     for name in [
         "kind",
         "name",

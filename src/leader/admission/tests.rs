@@ -41,6 +41,7 @@ impl Bench {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: None,
+            notify: None,
             log_max_bytes: None,
         };
         resident.insert_queue(Q, queue);
@@ -56,6 +57,7 @@ impl Bench {
                 revision: punctual_base::ids::Revision::default(),
                 rate_tat_ns: 0,
                 deletion: None,
+                notify: None,
                 label_index: Default::default(),
             };
             resident.insert_tenant(TenantNo(no), tenant);

@@ -112,7 +112,7 @@ impl Office {
         for key in keys {
             if let Some(lease) = resident.leases.get(&key) {
                 let soon = self.now.plus(Millis(50));
-                let ends_at = resident.lease_ends_at(lease).max(soon);
+                let ends_at = resident.lease_wakes_at(lease).max(soon);
                 self.expiry.watch(key, lease.fencing_token, ends_at);
             }
         }

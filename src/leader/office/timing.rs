@@ -153,7 +153,7 @@ impl Office {
             let Some(lease) = resident.leases.get(&key) else {
                 continue;
             };
-            let ends_at = resident.lease_ends_at(lease);
+            let ends_at = resident.lease_wakes_at(lease);
             if ends_at > self.now {
                 self.expiry.watch(key, lease.fencing_token, ends_at);
                 continue;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::TokenSpec;
 use crate::brake::{BrakeScope, BrakeSpec};
+pub use crate::channel::{PutChannel, PutSubscription};
 use crate::cluster::BackupAttempt;
 use crate::command::Expect;
 use crate::due::Level;
@@ -60,6 +61,10 @@ pub enum AdminCommand {
     PutThrottle(PutThrottle),
     /// Sets or removes a brake.
     PutBrake(Box<PutBrake>),
+    /// Creates, replaces or deletes a channel.
+    PutChannel(PutChannel),
+    /// Sets the channels of a tenant or queue.
+    PutSubscription(PutSubscription),
     /// Pauses or resumes the cluster, a tenant, a queue, a kind or a key.
     SetPause(SetPause),
     /// Sets the zone data release in use, or the index base.

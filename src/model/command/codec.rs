@@ -240,6 +240,8 @@ macro_rules! commands {
             190, 1: Admin(AdminCommand::RecordMembers(RecordMembers));
             191, 1: Admin(AdminCommand::RecordBackup(RecordBackup));
             18, 1: Admin(AdminCommand::PutBrake(PutBrake));
+            180, 1: Admin(AdminCommand::PutChannel(PutChannel));
+            181, 1: Admin(AdminCommand::PutSubscription(PutSubscription));
             20, 1: Schedule(ScheduleCommand::Put(PutSchedule));
             21, 1: Schedule(ScheduleCommand::Delete(DeleteSchedule));
             22, 1: Schedule(ScheduleCommand::Pause(PauseSchedule));

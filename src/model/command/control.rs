@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::channel::{PutChannel, PutSubscription};
 use crate::command::Command;
 use crate::command::admin::{AdminCommand, DeleteQueue, PutBrake, PutQueue, PutTenant};
 use crate::command::provider::{RecordScan, ReportStep, SteerResource};
@@ -129,6 +130,8 @@ writes! {
     Resume(ResumeSchedule): Schedule(ScheduleCommand::Resume);
     PutCalendar(PutCalendar): Schedule(ScheduleCommand::PutCalendar);
     PutBrake(Box<PutBrake>): Admin(AdminCommand::PutBrake);
+    PutChannel(PutChannel): Admin(AdminCommand::PutChannel);
+    PutSubscription(PutSubscription): Admin(AdminCommand::PutSubscription);
 }
 
 /// Why a command about a plan or a managed object changed nothing.

@@ -306,6 +306,8 @@ pub enum Quota {
     Throttles,
     /// Labels of a tenant that are indexed, or whose index is still being removed.
     IndexedLabels,
+    /// Channels in the cluster.
+    Channels,
 }
 
 impl Quota {
@@ -328,6 +330,7 @@ impl Quota {
             Self::Dependents => "dependents_max",
             Self::Brakes => "brakes_max",
             Self::Throttles => "throttles_max",
+            Self::Channels => "channels_max",
             Self::IndexedLabels => "indexed_labels_max",
         }
     }

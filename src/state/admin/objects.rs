@@ -63,6 +63,7 @@ fn create_tenant(context: &mut Context<'_>, command: &PutTenant) {
         revision: context.revision(),
         rate_tat_ns: 0,
         deletion: None,
+        notify: None,
         label_index: Default::default(),
     };
     context.state.insert_tenant(no, row);

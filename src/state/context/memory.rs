@@ -5,11 +5,13 @@
 use std::collections::BTreeSet;
 
 use super::Context;
+use crate::channels::ChannelKey;
 use crate::resident::QueueTotals;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, QueueNo, TenantId, TenantNo, TokenId};
 use punctual_model::access::Token;
 use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::channel::Channel;
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::PauseScope;
 use punctual_model::command::outcome::Refusal;
@@ -39,6 +41,7 @@ pub(super) struct Dirty {
     tokens: BTreeSet<TokenId>,
     operations: BTreeSet<OperationId>,
     brakes: BTreeSet<BrakeScope>,
+    channels: BTreeSet<ChannelKey>,
     counts: BTreeSet<(QueueNo, TenantNo)>,
     keys: BTreeSet<(TenantNo, String)>,
     throttles: BTreeSet<PauseScope>,
@@ -79,6 +82,7 @@ impl Context<'_> {
             rate_tat_ns: 0,
             dead_letters: None,
             created_by: by.filter(|_| self.state.cluster.level() >= 3),
+            notify: None,
             log_max_bytes: None,
         };
         self.state.insert_queue(no, row);
@@ -171,6 +175,19 @@ impl Context<'_> {
         if let Some(row) = self.state.brakes.remove(scope) {
             self.dirty.brakes.insert(row.scope);
         }
+    }
+
+    /// A channel, to be changed.
+    pub fn channel_mut(&mut self, key: &ChannelKey) -> Option<&mut Channel> {
+        let row = self.state.channels.get_mut(key)?;
+        self.dirty.channels.insert(key.clone());
+        Some(row)
+    }
+
+    /// Removes a channel.
+    pub fn remove_channel(&mut self, key: &ChannelKey) {
+        self.dirty.channels.insert(key.clone());
+        self.state.channels.remove(key);
     }
 
     /// Writes an operation.
@@ -277,6 +294,10 @@ impl Context<'_> {
         for scope in dirty.brakes {
             let row = self.state.brakes.get(&scope);
             write_or_delete(&mut self.txn, keys::brake(&scope), row)?;
+        }
+        for key in dirty.channels {
+            let row = self.state.channels.get(&key);
+            write_or_delete(&mut self.txn, keys::channel(key.0, key.1.as_str()), row)?;
         }
         for id in dirty.operations {
             let row = self.state.operations.get(&id);

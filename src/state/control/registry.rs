@@ -75,7 +75,11 @@ impl Registry<'_> {
         let mut found = self
             .resource(&ResourceName::new(ResourceKind::Tenant, tenant))?
             .map(|row| row.name);
-        for kind in [ResourceKind::Calendar, ResourceKind::Schedule] {
+        for kind in [
+            ResourceKind::Calendar,
+            ResourceKind::Schedule,
+            ResourceKind::Channel,
+        ] {
             let prefix = keys::resource(&ResourceName::new(kind, format_args!("{tenant}/")));
             found = found.or(self.names(&KeyRange::prefix(&prefix), 1, 1)?.pop());
         }
@@ -205,6 +209,9 @@ impl Registry<'_> {
             ResourceKind::Calendar => tenant.zip(name.calendar()).and_then(|(no, (_, id))| {
                 Some(state.almanac.versions(*no, id.as_str()).first()?.revision)
             }),
+            ResourceKind::Channel => name
+                .channel()
+                .and_then(|(tenant, id)| Some(state.channel(&tenant, &id)?.revision)),
             ResourceKind::Policy | ResourceKind::Provider => None,
         };
         Ok(revision.map_or(ChangeBase::Absent, ChangeBase::Unmanaged))

@@ -13,6 +13,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueId, TenantNo};
 use punctual_base::limits;
 use punctual_base::time::Millis;
+use punctual_model::channel::PutChannel;
 use punctual_model::command::admin::DeleteQueue;
 use punctual_model::command::control::{ControlRefusal, EndHolds, PlanItem, StepPlan};
 use punctual_model::command::outcome::{Outcome, Quota, Refusal};
@@ -300,6 +301,15 @@ fn deletion(name: &ResourceName) -> Option<Command> {
                 tenant,
                 id,
                 spec: None,
+                expect,
+            }
+            .into()
+        }),
+        ResourceKind::Channel => name.channel().map(|(tenant, id)| {
+            PutChannel {
+                tenant,
+                id,
+                definition: None,
                 expect,
             }
             .into()

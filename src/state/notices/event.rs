@@ -44,6 +44,23 @@ impl Subject<'_> {
             Self::Brake(..) => None,
         }
     }
+
+    /// The name under which a channel remembers it. One-off jobs of one kind share a name.
+    pub(crate) fn source(self) -> String {
+        match (self, self.schedule()) {
+            (Self::Brake(_, scope), _) => format!("brake/{scope}"),
+            (Self::Execution(row), None) => format!("kind/{}", row.template.kind),
+            (_, schedule) => format!("schedule/{}", schedule.unwrap_or_default()),
+        }
+    }
+}
+
+/// Something that may cause notifications.
+pub(super) struct Occasion<'a> {
+    pub(super) subject: Subject<'a>,
+    pub(super) news: News<'a>,
+    /// The events that describe it, most specific first.
+    pub(super) events: &'a [NoticeEvent],
 }
 
 /// What happened.
@@ -51,6 +68,13 @@ impl Subject<'_> {
 pub(crate) enum News<'a> {
     /// An execution ended.
     Ended(&'a FinalExecution),
+    /// An attempt is still running.
+    RunningLong {
+        execution: &'a Execution,
+        attempt: u32,
+        /// The shortest and longest `running_longer_than` that it has passed since it was last looked at.
+        passed: (Millis, Millis),
+    },
     /// Nominal times did not run.
     Skipped(&'a SkipRecord),
     /// A schedule has paused itself.
@@ -106,7 +130,7 @@ struct Event<'a> {
     left_out: u64,
 }
 
-/// The payload of a notice: the event inside what was asked to stand around it.
+/// The event of a notification, as JSON.
 pub(crate) fn payload(
     notify: &Notify,
     (event, tenant, subject): (NoticeEvent, &str, Subject<'_>),
@@ -121,7 +145,7 @@ pub(crate) fn payload(
         left_out,
         ..Event::default()
     };
-    let text = happened(&mut told, news);
+    let text = happened(&mut told, news, notify);
     let name = match (subject, told.schedule_id) {
         (_, Some(schedule)) => schedule.to_owned(),
         (Subject::Execution(row), None) => format!("execution {} ({})", row.id, row.template.kind),
@@ -150,13 +174,20 @@ pub(crate) fn payload(
             .replace('>', "&gt;");
     }
     // Texts and numbers always encode.
-    let event = serde_json::to_vec(&told).unwrap_or_default();
-    [notify.before.as_slice(), &event, &notify.after].concat()
+    serde_json::to_vec(&told).unwrap_or_default()
 }
 
 /// Fills in the facts, and answers the end of the sentence that the name begins.
-fn happened<'a>(told: &mut Event<'a>, news: &News<'a>) -> String {
+fn happened<'a>(told: &mut Event<'a>, news: &News<'a>, notify: &Notify) -> String {
     match news {
+        News::RunningLong {
+            execution, attempt, ..
+        } => {
+            told.execution_id = Some(execution.id.as_str());
+            told.attempts = Some(*attempt);
+            let limit = duration::format(notify.running_longer_than.unwrap_or_default());
+            format!("has been running for more than {limit}")
+        }
         News::Ended(done) => ended(told, done),
         News::Engaged { failed, of } => {
             told.count = Some(u64::from(*failed));
@@ -208,6 +239,9 @@ fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution) -> String {
         .map(|at| format!("of {} ", readable(at)))
         .unwrap_or_default();
     match execution.state {
+        ExecutionState::Succeeded if told.event == NoticeEvent::Recovered.as_str() => {
+            format!("{due}succeeded and has recovered")
+        }
         ExecutionState::Succeeded => format!("{due}succeeded"),
         ExecutionState::Expired => format!("{due}was not started in time and has expired"),
         _ => {
@@ -237,13 +271,18 @@ fn error(done: &FinalExecution) -> String {
     let Some(last) = done.execution.attempts.last() else {
         return done.reason.as_str().to_owned();
     };
-    if last.outcome != AttemptOutcome::Failed {
-        return last.outcome.as_str().to_owned();
+    attempt_error(last.outcome, &last.error)
+}
+
+/// The first line of the error that a worker reported, or how the attempt ended.
+pub(crate) fn attempt_error(outcome: AttemptOutcome, error: &[u8]) -> String {
+    if outcome != AttemptOutcome::Failed {
+        return outcome.as_str().to_owned();
     }
-    let reported: Reported<'_> = serde_json::from_slice(&last.error).unwrap_or_default();
+    let reported: Reported<'_> = serde_json::from_slice(error).unwrap_or_default();
     let words = reported.message.or(reported.kind);
     let first = words.as_deref().and_then(|text| text.lines().next());
-    let first = first.unwrap_or(last.outcome.as_str());
+    let first = first.unwrap_or(outcome.as_str());
     first.chars().take(ERROR_MAX).collect()
 }
 

@@ -25,6 +25,8 @@ fn notify(on: &[NoticeEvent], within: Option<Millis>) -> Notify {
         requires: BTreeMap::new(),
         before: b"{\"event\":".to_vec(),
         after: b"}".to_vec(),
+        running_longer_than: None,
+        channels: BTreeSet::new(),
     }
 }
 
@@ -145,6 +147,18 @@ fn a_storm_is_one_notice_and_the_next_one_counts_the_rest() {
     assert_eq!(all[1]["left_out"], 2);
     let text = all[1]["text"].as_str().unwrap();
     assert!(text.ends_with(" (2 more since the last notice)"), "{text}");
+}
+
+#[test]
+fn only_the_first_success_after_a_reported_failure_is_a_recovery() {
+    let mut world = World::new();
+    let events = [NoticeEvent::Failed, NoticeEvent::Recovered];
+    watched(&mut world, notify(&events, None));
+    for (n, action) in (1..).zip([complete(), fail(), complete(), complete(), fail()]) {
+        run(&mut world, n, action);
+    }
+    let events: Vec<Value> = told(&world).iter().map(|e| e["event"].clone()).collect();
+    assert_eq!(events, ["failed", "recovered", "failed"]);
 }
 
 #[test]

@@ -57,6 +57,8 @@ impl Model {
             AdminCommand::PromoteParked(c) => Ok(self.promote_parked(c)),
             AdminCommand::PutThrottle(c) => self.put_throttle(c),
             AdminCommand::PutBrake(c) => self.put_brake(c),
+            AdminCommand::PutChannel(c) => self.put_channel(c),
+            AdminCommand::PutSubscription(c) => self.put_subscription(c),
             AdminCommand::SetPause(c) => self.set_pause(c),
             AdminCommand::PutSettings(c) => self.put_settings(c),
             AdminCommand::EndHolds(c) => Ok(self.end_holds(c)),
@@ -123,6 +125,7 @@ impl Model {
                 revision: Revision::default(),
                 rate_tat_ns: 0,
                 deletion: None,
+                notify: None,
                 label_index: Default::default(),
             },
         };

@@ -141,15 +141,17 @@ impl Model {
             (Some(_), None) => Some((NoticeEvent::BrakeReleased, News::Released)),
             _ => None,
         };
-        if let (Some((event, news)), Some(notify)) = (news, spec.notify)
-            && notify.on.contains(&event)
-        {
+        if let (Some((event, news)), Some(notify)) = (news, spec.notify) {
             let tenant = match &brake.scope {
                 BrakeScope::Key { tenant, .. } => self.tenant(tenant).expect("there"),
                 _ => 1,
             };
             let subject = Subject::Brake(punctual_base::ids::TenantNo(tenant), &brake.scope);
-            self.give_notice(&notify, (event, subject, &news), Some(&mut brake.told));
+            self.give_notice(
+                Some(&notify),
+                (&[event], subject, &news),
+                Some(&mut brake.told),
+            );
         }
         self.brakes.insert(brake.scope.clone(), brake);
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::{Answer, Model, since_start};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::time::Millis;
+use punctual_model::channel::Subscriber;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue};
 use punctual_model::command::control::*;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
@@ -94,6 +95,10 @@ impl Control {
 pub(super) fn edited(command: &Command) -> Option<ResourceName> {
     ResourceName::parse(&match command {
         Command::Admin(AdminCommand::PutTenant(c)) => format!("Tenant/{}", c.tenant),
+        Command::Admin(AdminCommand::PutSubscription(c)) => match &c.subscriber {
+            Subscriber::Tenant(id) => format!("Tenant/{id}"),
+            Subscriber::Queue(id) => format!("Queue/{id}"),
+        },
         Command::Admin(AdminCommand::PutQueue(c)) => format!("Queue/{}", c.queue),
         Command::Admin(AdminCommand::DeleteQueue(c)) => format!("Queue/{}", c.queue),
         Command::Schedule(ScheduleCommand::Put(c)) => format!("Schedule/{}/{}", c.tenant, c.id),

@@ -15,6 +15,7 @@ use punctual_model::policy::{PauseInfo, RateLimit};
 use punctual_model::queue::{QueueOrder, QueueRetention, QueueSpec};
 use punctual_model::tenant::TenantSpec;
 
+pub(super) mod channels;
 mod clocks;
 pub(super) mod control;
 pub(super) mod dead_letters;
@@ -126,6 +127,7 @@ fn newest(model: &Model, dice: &mut Dice) -> Option<Command> {
     match dice.below(24) {
         0 => Some(raise.into()),
         1 | 2 => Some(dead_letters::command(model, dice)),
+        3 => Some(channels::command(dice)),
         18 | 19 if model.cluster.level() >= 3 => Some(label_index::command(model, dice)),
         20 | 21 if model.cluster.level() >= 3 => Some(logs::command(model, dice)),
         23 => Some(records::command(model, dice)),

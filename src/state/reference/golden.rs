@@ -22,6 +22,7 @@ use crate::testkit::rows;
 use punctual_model::access::Token;
 use punctual_model::almanac::{Calendar, CalendarUse, Zones};
 use punctual_model::brake::Brake;
+use punctual_model::channel::Channel;
 use punctual_model::cluster::AppliedRow;
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
@@ -111,7 +112,7 @@ macro_rules! with_stored {
             FeedState FeedRow LogChunk LogExpiry ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
-            ChosenId UniqueHolder DeletedQueue Brake Token DeadGroup Operation)
+            ChosenId UniqueHolder DeletedQueue Brake Channel Token DeadGroup Operation)
     };
     (@ $kind:expr, $row:ident => $do:expr, $($type:ident)*) => {
         match $kind {

@@ -133,6 +133,7 @@ impl Model {
             cancel_requested: false,
             progress: Vec::new(),
             key_slots: row.template.key_slots,
+            overdue_at: self.overdue_at(&row, now),
             log: None,
         };
         self.granted.push(name.1.clone());
@@ -429,6 +430,8 @@ impl Model {
             if ends_at <= self.now {
                 self.end_lease(&name, Ending::plain(outcome, item.draw));
                 done += 1;
+            } else {
+                self.look_at_lease(&name);
             }
         }
         Outcome::Processed { done }
@@ -464,6 +467,7 @@ impl Model {
         let open = self.open[name].clone();
         let (mut row, lease) = (open.row, open.lease.expect("leased"));
         let is_spared = self.tell_brakes(&row, lease.granted_at, ending);
+        self.note_delivery(&row, ending.outcome, &ending.error);
         self.open.get_mut(name).expect("open").lease = None;
         let was_new = row.attempts_started == 0;
         settle(&mut row, &lease, ending.outcome);

@@ -1,7 +1,5 @@
 //! Notices and alarms. What a notice says is made by the same code: here is when there is one.
 
-use std::collections::BTreeMap;
-
 use super::executions::New;
 use super::{Model, Planned, timer};
 use crate::notices::{News, Subject, payload, template};
@@ -9,31 +7,29 @@ use punctual_base::ids::TenantNo;
 use punctual_base::time::Timestamp;
 use punctual_model::due::DueEntry;
 use punctual_model::execution::{Cause, ExecutionState, FinalExecution};
-use punctual_model::notice::{Alarm, NoticeEvent, Notify, Told};
+use punctual_model::notice::{Alarm, Memory, NoticeEvent, Notify};
 use punctual_model::schedule::{ScheduleState, SkipReason, SkipRecord};
 
-type Memory = BTreeMap<NoticeEvent, Told>;
+const PROBLEMS: [NoticeEvent; 6] = [
+    NoticeEvent::DeadLettered,
+    NoticeEvent::Failed,
+    NoticeEvent::Skipped,
+    NoticeEvent::PausedItself,
+    NoticeEvent::NotSucceeded,
+    NoticeEvent::RunningLong,
+];
 
 impl Model {
     pub(super) fn tell_of_end(&mut self, done: &FinalExecution, memory: Option<&mut Memory>) {
         let row = &done.execution;
-        let Some(notify) = row.template.notify.clone() else {
-            return;
+        let events = match row.state {
+            ExecutionState::Succeeded => vec![NoticeEvent::Recovered, NoticeEvent::Succeeded],
+            ExecutionState::Expired => vec![NoticeEvent::Failed],
+            ExecutionState::DeadLettered => vec![NoticeEvent::DeadLettered, NoticeEvent::Failed],
+            _ => Vec::new(),
         };
-        let wants = |event: &NoticeEvent| notify.on.contains(event);
-        let event = match row.state {
-            ExecutionState::Succeeded => Some(NoticeEvent::Succeeded).filter(wants),
-            ExecutionState::Expired => Some(NoticeEvent::Failed).filter(wants),
-            ExecutionState::DeadLettered if wants(&NoticeEvent::DeadLettered) => {
-                Some(NoticeEvent::DeadLettered)
-            }
-            ExecutionState::DeadLettered => Some(NoticeEvent::Failed).filter(wants),
-            _ => None,
-        };
-        if let Some(event) = event {
-            let subject = Subject::Execution(row);
-            self.give_notice(&notify, (event, subject, &News::Ended(done)), memory);
-        }
+        let what = (&events[..], Subject::Execution(row), &News::Ended(done));
+        self.give_notice(row.template.notify.as_ref(), what, memory);
     }
 
     pub(super) fn tell_of_skip(&mut self, planned: &mut Planned, record: &SkipRecord) {
@@ -52,54 +48,94 @@ impl Model {
         news: &News<'_>,
     ) {
         let row = planned.row.clone();
-        if let Some(notify) = &row.spec.template.notify
-            && notify.on.contains(&event)
-        {
-            let memory = Some(&mut planned.status.told);
-            self.give_notice(notify, (event, Subject::Schedule(&row), news), memory);
-        }
+        let (notify, memory) = (row.spec.template.notify.as_ref(), &mut planned.status.told);
+        self.give_notice(
+            notify,
+            (&[event], Subject::Schedule(&row), news),
+            Some(memory),
+        );
     }
 
     pub(super) fn give_notice(
         &mut self,
-        notify: &Notify,
-        (event, subject, news): (NoticeEvent, Subject<'_>, &News<'_>),
+        own: Option<&Notify>,
+        (events, subject, news): (&[NoticeEvent], Subject<'_>, &News<'_>),
         memory: Option<&mut Memory>,
     ) {
-        let tenant = subject.tenant().0;
-        let name = self.tenants[&tenant].id.clone();
-        let fits = self.may_put_into(&name, &notify.queue).is_ok()
-            && self.room(tenant, self.queue(&notify.queue), None).is_ok();
         let mut nobody = Memory::new();
-        let told = memory.unwrap_or(&mut nobody).entry(event).or_default();
-        let is_due = told
-            .at
-            .is_none_or(|at| at.plus(notify.at_most_every) <= self.now);
+        let memory = memory.unwrap_or(&mut nobody);
+        if let Some(notify) = own.filter(|notify| notify.kind.as_str() != "punctual:channel")
+            && let Some(event) = self.wanted(notify, (events, news), memory)
+            && let Some(event) = self.event_to_send(notify, (event, subject, news), memory)
+        {
+            let tenant = subject.tenant().0;
+            let payload = [&notify.before[..], &event, &notify.after].concat();
+            let new = New {
+                tenant,
+                queue: self.queue_for(&notify.queue, Some(tenant)),
+                cause: Cause::Notification,
+                template: template(notify, payload),
+                due_at: self.now,
+                ..New::default()
+            };
+            self.create(new).expect("there is room");
+        }
+        self.tell_channels(own, (events, subject, news));
+    }
+
+    pub(super) fn is_due(&self, notify: &Notify, memory: &Memory, event: NoticeEvent) -> bool {
+        let latest = memory.get(&event).and_then(|told| told.at);
+        latest.is_none_or(|at| at.plus(notify.at_most_every) <= self.now)
+    }
+
+    pub(super) fn wanted(
+        &self,
+        notify: &Notify,
+        (events, news): (&[NoticeEvent], &News<'_>),
+        memory: &Memory,
+    ) -> Option<NoticeEvent> {
+        if let News::RunningLong { passed, .. } = news {
+            let limit = notify.running_longer_than?;
+            (passed.0 <= limit && limit <= passed.1).then_some(())?;
+        }
+        let was_sent = |event| memory.get(event).is_some_and(|told| told.at.is_some());
+        let recovers =
+            PROBLEMS.iter().any(was_sent) && self.is_due(notify, memory, NoticeEvent::Recovered);
+        let mut events = events.iter().copied();
+        events.find(|event| {
+            notify.on.contains(event) && (recovers || *event != NoticeEvent::Recovered)
+        })
+    }
+
+    /// The event as JSON, unless it is left out.
+    pub(super) fn event_to_send(
+        &self,
+        notify: &Notify,
+        (event, subject, news): (NoticeEvent, Subject<'_>, &News<'_>),
+        memory: &mut Memory,
+    ) -> Option<Vec<u8>> {
+        let tenant = subject.tenant().0;
+        let name = &self.tenants[&tenant].id;
+        let fits = self.may_put_into(name, &notify.queue).is_ok()
+            && self.room(tenant, self.queue(&notify.queue), None).is_ok();
+        let is_due = self.is_due(notify, memory, event);
+        let told = memory.entry(event).or_default();
         if !fits || !is_due {
             told.left_out += 1;
-            return;
+            return None;
         }
         let left_out = std::mem::take(&mut told.left_out);
         told.at = Some(self.now);
-        let payload = payload(
+        if event == NoticeEvent::Recovered {
+            memory.retain(|event, _| !PROBLEMS.contains(event));
+        }
+        let now = self.cluster.corrections.shown(self.now);
+        Some(payload(
             notify,
             (event, name.as_str(), subject),
             (news, left_out),
-            (
-                self.cluster.corrections.shown(self.now),
-                self.cluster.level(),
-            ),
-        );
-        let queue = self.queue_for(&notify.queue, Some(tenant));
-        let new = New {
-            tenant,
-            queue,
-            cause: Cause::Notification,
-            template: template(notify, payload),
-            due_at: self.now,
-            ..New::default()
-        };
-        self.create(new).expect("there is room");
+            (now, self.cluster.level()),
+        ))
     }
 
     // ---- alarms -----------------------------------------------------------------------------------------------

@@ -15,6 +15,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
 use punctual_model::almanac::{Calendar, Zones};
 use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::channel::Channel;
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::outcome::{IdempotencyRecord, LineValue};
 use punctual_model::due::{DueEntry, DueKey, DueKind, Level};
@@ -46,6 +47,7 @@ pub(super) struct Observed {
     keys: Named<KeyState>,
     throttles: Vec<Throttle>,
     brakes: BTreeMap<BrakeScope, Brake>,
+    channels: BTreeMap<crate::channels::ChannelKey, Channel>,
     schedules: Named<(Schedule, ScheduleStatus)>,
     former: BTreeMap<(u32, String, u64, u64), Schedule>,
     calendars: Named<Calendar>,
@@ -78,6 +80,7 @@ impl Observed {
             ),
             differ_in("tokens", &self.tokens, &other.tokens),
             differ_in("brakes", &self.brakes, &other.brakes),
+            differ_in("channels", &self.channels, &other.channels),
             differ_in("operations", &self.operations, &other.operations),
             differ_in("schedules", &self.schedules, &other.schedules),
             differ_in("earlier definitions", &self.former, &other.former),
@@ -136,6 +139,7 @@ pub(super) fn of_model(model: &Model) -> Observed {
         deleted_queues: model.deleted_queues.clone(),
         tokens: model.tokens.clone(),
         brakes: model.brakes.clone(),
+        channels: model.channels.clone(),
         operations: model.operations.clone(),
         throttles: model.throttles.values().cloned().collect(),
         chosen: model.chosen.clone(),
@@ -290,6 +294,7 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
         now: state.applied.now,
         cluster: state.cluster.clone(),
         brakes: state.brakes.clone(),
+        channels: state.channels.clone(),
         logs: Logs::of_store(view),
         tenants: state
             .tenants

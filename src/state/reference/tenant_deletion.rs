@@ -117,6 +117,7 @@ impl Model {
             let name = deletion.tenant;
             self.tenants.remove(&no);
             self.calendars.retain(|name, _| name.0 != no);
+            self.channels.retain(|name, _| name.0.0 != no);
             self.cluster.troubled.retain(|(tenant, _)| tenant.0 != no);
             self.brakes.retain(
                 |scope, _| !matches!(scope, BrakeScope::Key { tenant, .. } if *tenant == name),

@@ -237,6 +237,29 @@ fn apply_does_what_the_model_does() {
 }
 
 #[test]
+fn channels_do_what_the_model_does() {
+    let mut seen = std::collections::BTreeSet::new();
+    for seed in 0..20 {
+        let real = Real::over(Arc::new(MemStore::new()));
+        let (mut model, mut dice) = (Model::new(), Dice::new(seed));
+        for index in 1..=80 {
+            let batch = generate::channels::batch(&model, &mut dice);
+            step(&mut model, index, &batch, &real)
+                .unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+            for channel in model.channels.values() {
+                let events = channel.sources.values().flat_map(|memory| memory.keys());
+                seen.extend(events.map(|event| event.as_str()));
+                seen.extend(channel.failure.as_ref().map(|_| "failing"));
+                seen.extend(channel.delivered_at.map(|_| "delivered"));
+            }
+        }
+    }
+    for word in ["recovered", "running_longer_than", "failing", "delivered"] {
+        assert!(seen.contains(word), "{word} is not among {seen:?}");
+    }
+}
+
+#[test]
 fn brakes_do_what_the_model_does() {
     let (mut opening, mut spared) = (0, 0);
     for seed in 0..30 {

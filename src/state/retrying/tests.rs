@@ -65,6 +65,7 @@ fn lease(attempt: u32) -> Lease {
         cancel_requested: false,
         progress: Vec::new(),
         key_slots: None,
+        overdue_at: None,
         log: None,
     }
 }

@@ -72,7 +72,8 @@ pub(super) fn template(dice: &mut Dice) -> JobTemplate {
 
 pub(super) fn notify(dice: &mut Dice) -> Notify {
     let all = NoticeEvent::ALL.iter().copied();
-    Notify {
+    let all = all.filter(|event| *event < NoticeEvent::Recovered);
+    let notify = Notify {
         on: all.filter(|_| !dice.once_in(3)).collect(),
         not_succeeded_within: dice
             .once_in(2)
@@ -83,6 +84,13 @@ pub(super) fn notify(dice: &mut Dice) -> Notify {
         requires: std::collections::BTreeMap::new(),
         before: b"[".to_vec(),
         after: b"]".to_vec(),
+        running_longer_than: None,
+        channels: std::collections::BTreeSet::new(),
+    };
+    let mut dice = dice.fork();
+    match dice.once_in(3) {
+        true => super::channels::extend(notify, &mut dice),
+        false => notify,
     }
 }
 

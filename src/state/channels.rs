@@ -1,0 +1,162 @@
+//! Channels: their definitions, the settings of tenants and queues that name them, and whether they deliver.
+//!
+//! Callers: [`crate::apply`]; `lease_end` reports every attempt. `notices::channels` creates the notifications.
+//! Invariant: a channel counts as failing from a failed attempt, or a dropped notification, until its next delivery.
+
+use std::collections::BTreeMap;
+
+use crate::admin::written;
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::context::Context;
+use crate::lease_end::End;
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use crate::{checks, notices, quotas};
+use punctual_base::ids::{ChannelId, Revision, TenantNo};
+use punctual_base::limits::CHANNELS;
+use punctual_base::width;
+use punctual_model::channel::{
+    Channel, ChannelFailure, KIND, LABEL, PutChannel, PutSubscription, Subscriber,
+};
+use punctual_model::command::outcome::{Quota, Refusal, Written};
+use punctual_model::execution::{AttemptOutcome, Execution};
+
+/// A channel's tenant and name.
+pub type ChannelKey = (TenantNo, ChannelId);
+
+impl Apply for PutChannel {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        state.tenant_numbers.get(&self.tenant).copied()
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let tenant = context.tenant(&self.tenant)?;
+        let key = (tenant, self.id.clone());
+        let present = context.state.channels.get(&key);
+        checks::expect(self.expect, present.map(|row| row.revision))?;
+        if present.map(|row| &row.definition) == self.definition.as_ref() {
+            let revision = present.map_or(Revision::default(), |row| row.revision);
+            return Ok(written(Written::Unchanged, revision));
+        }
+        let (is_new, revision) = (present.is_none(), context.revision());
+        let name = format!("{}/{}", self.tenant, self.id);
+        let Some(definition) = self.definition.clone() else {
+            context.remove_channel(&key);
+            context.audit(tenant, "channel.delete", name)?;
+            return Ok(written(Written::Deleted, revision));
+        };
+        if is_new {
+            room_for_channel(context.state, tenant)?;
+            let row = Channel {
+                tenant,
+                id: self.id.clone(),
+                definition: String::new(),
+                revision,
+                sources: BTreeMap::new(),
+                delivered_at: None,
+                failure: None,
+            };
+            context.state.channels.insert(key.clone(), row);
+        }
+        if let Some(row) = context.channel_mut(&key) {
+            (row.definition, row.revision, row.failure) = (definition, revision, None);
+        }
+        context.audit(tenant, "channel.put", name)?;
+        let did = match is_new {
+            true => Written::Created,
+            false => Written::Updated,
+        };
+        Ok(written(did, revision))
+    }
+}
+
+fn room_for_channel(state: &Resident, tenant: TenantNo) -> Result<(), Refusal> {
+    if !quotas::has_shares(state) {
+        let count = width::to_u64(state.channels.len());
+        return quotas::within(Quota::Channels, CHANNELS.max, count);
+    }
+    let owners = state.channels.keys().map(|(owner, _)| Some(owner));
+    quotas::within_share_of((Quota::Channels, CHANNELS.max), Some(&tenant), owners)
+}
+
+impl Apply for PutSubscription {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        match &self.subscriber {
+            Subscriber::Tenant(id) => state.tenant_numbers.get(id).copied(),
+            Subscriber::Queue(_) => None,
+        }
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let revision = context.revision();
+        let (row, owner, action, name) = match &self.subscriber {
+            Subscriber::Tenant(id) => {
+                let no = context.tenant(id)?;
+                let row = context.tenant_mut(no).ok_or(Refusal::TenantNotFound)?;
+                let row = (&mut row.notify, &mut row.revision);
+                (row, no, "tenant.notify", id.to_string())
+            }
+            Subscriber::Queue(id) => {
+                let no = context.queue(id).ok_or(Refusal::QueueNotFound)?;
+                let row = context.queue_mut(no).ok_or(Refusal::QueueNotFound)?;
+                let row = (&mut row.notify, &mut row.revision);
+                (row, NO_TENANT, "queue.notify", id.to_string())
+            }
+        };
+        if *row.0 == self.notify {
+            return Ok(written(Written::Unchanged, *row.1));
+        }
+        row.0.clone_from(&self.notify);
+        *row.1 = revision;
+        context.audit(owner, action, name)?;
+        Ok(written(Written::Updated, revision))
+    }
+}
+
+/// Records the end of an attempt in its channel, if the execution delivers to one.
+pub(crate) fn note_attempt(context: &mut Context<'_>, execution: &Execution, end: &End) {
+    if execution.template.kind.as_str() != KIND {
+        return;
+    }
+    let name = execution.template.labels.get(LABEL);
+    let Some(id) = name.and_then(|name| ChannelId::new(name).ok()) else {
+        return;
+    };
+    let (key, now) = ((execution.tenant, id), context.now);
+    match end.outcome {
+        AttemptOutcome::Succeeded => {
+            if let Some(row) = context.channel_mut(&key) {
+                (row.delivered_at, row.failure) = (Some(now), None);
+            }
+        }
+        AttemptOutcome::Failed | AttemptOutcome::AttemptTimeout => {
+            let error = notices::attempt_error(end.outcome, &end.error);
+            note_failure(context, &key, error);
+        }
+        // The other ends are about the worker, not about the channel.
+        _ => {}
+    }
+}
+
+pub(crate) fn note_failure(context: &mut Context<'_>, key: &ChannelKey, error: String) {
+    let now = context.now;
+    if let Some(row) = context.channel_mut(key) {
+        let since = row.failure.as_ref().map_or(now, |failure| failure.since);
+        row.failure = Some(ChannelFailure { since, error });
+    }
+}
+
+/// Removes the channels of a deleted tenant.
+pub(crate) fn remove_all(context: &mut Context<'_>, tenant: TenantNo) {
+    let own = context.state.channels.keys().filter(|key| key.0 == tenant);
+    for key in own.cloned().collect::<Vec<_>>() {
+        context.remove_channel(&key);
+    }
+}
+
+#[cfg(test)]
+mod tests;

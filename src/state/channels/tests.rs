@@ -1,0 +1,222 @@
+//! Which channel hears of what, and when a channel counts as failing.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::*;
+use crate::testkit::*;
+use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantId};
+use punctual_base::limits::CHANNEL_SOURCES;
+use punctual_base::time::Millis;
+use punctual_model::command::Expect;
+use punctual_model::command::leases::{ExpireItem, ExpireLeases, LeaseRef, ReportAction};
+use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_store::{Family, keys};
+
+fn settings(channels: &[&str]) -> Notify {
+    Notify {
+        on: [NoticeEvent::Failed, NoticeEvent::Recovered].into(),
+        not_succeeded_within: None,
+        at_most_every: Millis::minutes(5),
+        queue: QueueId::new("alerts").unwrap(),
+        kind: Kind::new(KIND).unwrap(),
+        requires: BTreeMap::new(),
+        before: Vec::new(),
+        after: Vec::new(),
+        running_longer_than: None,
+        channels: channels
+            .iter()
+            .map(|name| ChannelId::new(name).unwrap())
+            .collect(),
+    }
+}
+
+fn subscribe(world: &mut World, subscriber: Subscriber, notify: Notify) {
+    let notify = Some(Box::new(notify));
+    world.one(PutSubscription { subscriber, notify }.into());
+}
+
+/// The channels `ops` and `pager`; the tenant names `ops`.
+fn world() -> World {
+    let mut world = World::new();
+    world.raise_level(3);
+    for name in ["ops", "pager"] {
+        let put = PutChannel {
+            tenant: TenantId::default_tenant(),
+            id: ChannelId::new(name).unwrap(),
+            definition: Some("{}".into()),
+            expect: Expect::Any,
+        };
+        world.one(put.into());
+    }
+    let tenant = Subscriber::Tenant(TenantId::default_tenant());
+    subscribe(&mut world, tenant, settings(&["ops"]));
+    world
+}
+
+fn submit(world: &mut World, kind: &str, notify: Option<Notify>) -> ExecutionId {
+    let mut job = submission(world.now);
+    job.template.kind = Kind::new(kind).unwrap();
+    job.template.retry.max_attempts = 1;
+    job.template.notify = notify;
+    world.submit(job)
+}
+
+fn finish(world: &mut World, id: &ExecutionId, action: ReportAction) {
+    let granted = world.grant("w", id);
+    world.report("w", &granted.lease, action);
+}
+
+fn run(world: &mut World, kind: &str, action: ReportAction) {
+    let id = submit(world, kind, None);
+    finish(world, &id, action);
+}
+
+fn deliveries(world: &World) -> Vec<Execution> {
+    let rows = world.rows(Family::Live, &[keys::EXECUTION]).into_values();
+    let rows = rows.map(|bytes| punctual_store::value::decode::<Execution>(&bytes).unwrap());
+    rows.filter(|row| row.template.kind.as_str() == KIND)
+        .collect()
+}
+
+/// Channel, source and event of each open notification, oldest first.
+fn sent(world: &World) -> Vec<String> {
+    let describe = |row: Execution| {
+        let payload: Value = serde_json::from_slice(&row.template.payload).unwrap();
+        let words = [
+            &payload["channel"],
+            &payload["source"],
+            &payload["event"]["event"],
+        ];
+        words.map(|word| word.as_str().unwrap()).join(" ")
+    };
+    deliveries(world).into_iter().map(describe).collect()
+}
+
+fn ops(world: &World) -> Channel {
+    let key = keys::channel(TenantNo::DEFAULT, "ops");
+    let bytes = world.rows(Family::Meta, &key).into_values().next().unwrap();
+    punctual_store::value::decode(&bytes).unwrap()
+}
+
+#[test]
+fn a_channel_named_at_several_levels_gets_one_message() {
+    let mut world = world();
+    let queue = Subscriber::Queue(QueueId::default_queue());
+    subscribe(&mut world, queue, settings(&["ops", "missing"]));
+    let id = submit(&mut world, "mail", Some(settings(&["ops", "pager"])));
+    finish(&mut world, &id, fail());
+    assert_eq!(
+        sent(&world),
+        ["ops kind/mail failed", "pager kind/mail failed"]
+    );
+}
+
+#[test]
+fn a_storm_of_one_kind_does_not_hide_another_kind() {
+    let mut world = world();
+    for kind in ["mail", "mail", "mail", "report"] {
+        run(&mut world, kind, fail());
+    }
+    assert_eq!(
+        sent(&world),
+        ["ops kind/mail failed", "ops kind/report failed"]
+    );
+}
+
+#[test]
+fn a_job_that_keeps_changing_is_never_left_resolved_while_it_fails() {
+    let mut world = world();
+    run(&mut world, "mail", complete());
+    assert_eq!(
+        sent(&world).len(),
+        0,
+        "there was no problem to recover from"
+    );
+    for _ in 0..3 {
+        run(&mut world, "mail", fail());
+        run(&mut world, "mail", complete());
+    }
+    let expected = ["failed", "recovered", "failed", "recovered"];
+    let expected = expected.map(|event| format!("ops kind/mail {event}"));
+    assert_eq!(sent(&world), expected[..3]);
+    world.now = world.now.plus(Millis::minutes(5));
+    run(&mut world, "mail", complete());
+    run(&mut world, "mail", complete());
+    assert_eq!(sent(&world), expected);
+}
+
+#[test]
+fn a_channel_fails_until_its_next_delivery_and_reports_nothing_about_itself() {
+    let mut world = world();
+    run(&mut world, "mail", fail());
+    run(&mut world, "report", fail());
+    let [first, second] = <[Execution; 2]>::try_from(deliveries(&world)).unwrap();
+    let mut rejected = fail();
+    if let ReportAction::Fail {
+        error, retryable, ..
+    } = &mut rejected
+    {
+        (*error, *retryable) = (br#"{"message":"404 Not Found"}"#.to_vec(), false);
+    }
+    finish(&mut world, &first.id, rejected);
+    assert_eq!(ops(&world).failure.unwrap().error, "404 Not Found");
+    assert_eq!(sent(&world), ["ops kind/report failed"]);
+    finish(&mut world, &second.id, complete());
+    assert_eq!(ops(&world).failure, None);
+    assert!(ops(&world).delivered_at.is_some());
+}
+
+#[test]
+fn each_running_longer_than_is_reported_once() {
+    let mut world = world();
+    let slow = |channel, seconds| Notify {
+        on: [NoticeEvent::RunningLong].into(),
+        running_longer_than: Some(Millis::secs(seconds)),
+        at_most_every: Millis::ZERO,
+        ..settings(&[channel])
+    };
+    let queue = Subscriber::Queue(QueueId::default_queue());
+    subscribe(&mut world, queue, slow("pager", 3));
+    let id = submit(&mut world, "mail", Some(slow("ops", 1)));
+    let lease = world.grant("w", &id).lease;
+    let item = ExpireItem {
+        tenant: lease.tenant,
+        lease: LeaseRef {
+            execution: id,
+            attempt: lease.attempt,
+            fencing_token: lease.fencing_token,
+        },
+        draw: 0,
+    };
+    for (ms, count) in [(999, 0), (1_000, 1), (2_000, 1), (3_000, 2), (4_000, 2)] {
+        world.now = lease.granted_at.plus(Millis(ms));
+        let items = vec![item.clone()];
+        world.one(ExpireLeases { items }.into());
+        assert_eq!(sent(&world).len(), count, "after {ms} ms");
+    }
+    world.report("w", &lease, complete());
+    assert_eq!(sent(&world)[2], "ops kind/mail recovered");
+}
+
+#[test]
+fn a_full_channel_forgets_a_healthy_source_first() {
+    let mut world = world();
+    let mut each = |kind: &str, actions: Vec<ReportAction>| {
+        for action in actions {
+            run(&mut world, kind, action);
+        }
+        for delivery in deliveries(&world) {
+            finish(&mut world, &delivery.id, complete());
+        }
+    };
+    each("oldest", vec![fail()]);
+    each("recovered", vec![fail(), complete()]);
+    for n in 1..CHANNEL_SOURCES.max {
+        each(&format!("k{n}"), vec![fail()]);
+    }
+    let sources = ops(&world).sources;
+    assert_eq!(sources.len(), CHANNEL_SOURCES.longest());
+    assert!(sources.contains_key("kind/oldest") && !sources.contains_key("kind/recovered"));
+}

@@ -1,0 +1,129 @@
+//! Notifications to channels, which a job, its queue or its tenant names.
+//!
+//! Callers: `state::notices`. Invariants:
+//! 1. A channel gets at most one notification about an occasion, even if several settings name it.
+//! 2. A job reaches only the channels of its own tenant.
+//! 3. Notifications inherit no settings, so a failed delivery causes no further notification.
+
+use super::event::{Occasion, Subject};
+use super::{choose, is_early, record};
+use crate::channels::{ChannelKey, note_failure};
+use crate::context::Context;
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_base::http_job;
+use punctual_base::ids::{ChannelId, Kind};
+use punctual_base::limits::CHANNEL_SOURCES;
+use punctual_model::channel::{Channel, KIND, LABEL};
+use punctual_model::execution::Cause;
+use punctual_model::notice::{NoticeEvent, Notify, has_problem};
+use punctual_model::schedule::JobTemplate;
+
+/// The channel's error after a notification was dropped.
+pub(crate) const NO_ROOM: &str = "a notification was dropped, because its queue is full or closed to the tenant, or the \
+    tenant has too many open executions";
+
+/// The settings that apply to `subject`: its own, its queue's and its tenant's, in that order.
+pub(super) fn settings<'a>(
+    state: &'a Resident,
+    subject: Subject<'_>,
+    own: Option<&'a Notify>,
+) -> impl Iterator<Item = &'a Notify> + use<'a> {
+    let queue = match subject {
+        _ if state.channels.is_empty() => None,
+        Subject::Execution(row)
+            if row.cause == Cause::Notification || row.template.kind.as_str() == KIND =>
+        {
+            None
+        }
+        Subject::Execution(row) => Some(row.queue),
+        Subject::Schedule(row) => Some(row.queue),
+        Subject::Brake(..) => None,
+    };
+    let of_queue = queue.and_then(|no| state.queues.get(&no)?.notify.as_deref());
+    let of_tenant = queue.and_then(|_| state.tenants.get(&subject.tenant())?.notify.as_deref());
+    [own, of_queue, of_tenant].into_iter().flatten()
+}
+
+/// Notifies every channel that wants to know about the occasion.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(super) fn publish(
+    context: &mut Context<'_>,
+    occasion: &Occasion<'_>,
+    own: Option<&Notify>,
+) -> Result<(), Fault> {
+    let (state, tenant) = (&*context.state, occasion.subject.tenant());
+    let mut source = None;
+    let mut wanted: Vec<(ChannelKey, NoticeEvent, Notify)> = Vec::new();
+    for notify in settings(state, occasion.subject, own) {
+        for id in &notify.channels {
+            let key = (tenant, id.clone());
+            let Some(channel) = state.channels.get(&key) else {
+                continue;
+            };
+            let source = source.get_or_insert_with(|| occasion.subject.source());
+            let memory = channel.sources.get(source.as_str());
+            if let Some(event) = choose(notify, occasion, memory, context.now)
+                && wanted.iter().all(|(other, ..)| *other != key)
+            {
+                wanted.push((key, event, notify.clone()));
+            }
+        }
+    }
+    let source = source.unwrap_or_default();
+    for (key, event, notify) in wanted {
+        let (now, has_room) = (context.now, super::has_room(context, tenant, &notify));
+        let Some(channel) = context.channel_mut(&key) else {
+            continue;
+        };
+        make_room(channel, &source);
+        let memory = channel.sources.entry(source.clone()).or_default();
+        let is_due = !is_early(&notify, memory, event, now);
+        match record(memory, event, (is_due && has_room).then_some(now)) {
+            Some(left_out) => {
+                let payload = super::payload_now(context, &notify, occasion, (event, left_out))?;
+                let template = template(&notify, (&key.1, &source), &payload)?;
+                super::create(context, tenant, &notify, template)?;
+            }
+            None if is_due => note_failure(context, &key, NO_ROOM.to_owned()),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// Forgets one source if the channel is full: the least recently notified, and one without a problem if possible.
+fn make_room(channel: &mut Channel, source: &str) {
+    if channel.sources.len() < CHANNEL_SOURCES.longest() || channel.sources.contains_key(source) {
+        return;
+    }
+    let oldest = channel.sources.iter().min_by_key(|(_, memory)| {
+        let latest = memory.values().filter_map(|told| told.at).max();
+        (has_problem(memory), latest)
+    });
+    if let Some(name) = oldest.map(|(name, _)| name.clone()) {
+        channel.sources.remove(&name);
+    }
+}
+
+/// The job that delivers `event` to a channel.
+///
+/// # Errors
+/// None, unless [`KIND`] is not a valid kind.
+pub(crate) fn template(
+    notify: &Notify,
+    (channel, source): (&ChannelId, &str),
+    event: &[u8],
+) -> Result<JobTemplate, Fault> {
+    let source = serde_json::Value::from(source);
+    let start = format!(r#"{{"channel":"{channel}","source":{source},"event":"#);
+    let (name, value) = http_job::LABEL;
+    Ok(JobTemplate {
+        kind: Kind::new(KIND).map_err(|why| Fault::invariant(why.to_string()))?,
+        labels: [(LABEL.to_owned(), channel.to_string())].into(),
+        requires: [(name.to_owned(), value.to_owned())].into(),
+        ..super::template(notify, [start.as_bytes(), event, b"}"].concat())
+    })
+}

@@ -1,0 +1,195 @@
+//! Channels, and the notifications that go to them.
+
+use super::admin::wrote;
+use super::executions::New;
+use super::{Answer, Model, demand};
+use crate::notices::channels::{NO_ROOM, template};
+use crate::notices::{News, Subject, attempt_error};
+use punctual_base::ids::{ChannelId, Revision, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::channel::{Channel, ChannelFailure, PutChannel, PutSubscription, Subscriber};
+use punctual_model::command::outcome::{Refusal, Written};
+use punctual_model::execution::{AttemptOutcome, Cause, Execution};
+use punctual_model::notice::{NoticeEvent, Notify};
+
+impl Model {
+    pub(super) fn put_channel(&mut self, command: &PutChannel) -> Answer {
+        let tenant = self.tenant(&command.tenant)?;
+        let key = (TenantNo(tenant), command.id.clone());
+        let former = self.channels.get(&key).cloned();
+        demand(command.expect, former.as_ref().map(|row| row.revision))?;
+        let (revision, name) = (self.revision(), format!("{}/{}", command.tenant, key.1));
+        let (did, row) = match (former, command.definition.clone()) {
+            (None, None) => return wrote(Written::Unchanged, Revision::default()),
+            (Some(row), Some(text)) if row.definition == text => {
+                return wrote(Written::Unchanged, row.revision);
+            }
+            (Some(_), None) => {
+                self.channels.remove(&key);
+                self.audit(tenant, "channel.delete", name);
+                return wrote(Written::Deleted, revision);
+            }
+            (former, Some(definition)) => (
+                former
+                    .as_ref()
+                    .map_or(Written::Created, |_| Written::Updated),
+                Channel {
+                    tenant: key.0,
+                    id: key.1.clone(),
+                    definition,
+                    revision,
+                    delivered_at: former.as_ref().and_then(|row| row.delivered_at),
+                    sources: former.map(|row| row.sources).unwrap_or_default(),
+                    failure: None,
+                },
+            ),
+        };
+        self.channels.insert(key, row);
+        self.audit(tenant, "channel.put", name);
+        wrote(did, revision)
+    }
+
+    pub(super) fn put_subscription(&mut self, command: &PutSubscription) -> Answer {
+        let (wanted, revision) = (command.notify.clone(), self.revision());
+        match &command.subscriber {
+            Subscriber::Tenant(id) => {
+                let no = self.tenant(id)?;
+                let row = self.tenants.get_mut(&no).expect("there");
+                if row.notify == wanted {
+                    return wrote(Written::Unchanged, row.revision);
+                }
+                (row.notify, row.revision) = (wanted, revision);
+                self.audit(no, "tenant.notify", id.to_string());
+            }
+            Subscriber::Queue(id) => {
+                let no = self.queue(id).ok_or(Refusal::QueueNotFound)?;
+                let row = self.queues.get_mut(&no).expect("there");
+                if row.notify == wanted {
+                    return wrote(Written::Unchanged, row.revision);
+                }
+                (row.notify, row.revision) = (wanted, revision);
+                self.audit(0, "queue.notify", id.to_string());
+            }
+        }
+        wrote(Written::Updated, revision)
+    }
+
+    /// The subject's own settings, then those that it inherits.
+    fn settings(&self, subject: Subject<'_>, own: Option<&Notify>) -> Vec<Notify> {
+        let mut all: Vec<Notify> = own.into_iter().cloned().collect();
+        let queue = match subject {
+            Subject::Execution(row)
+                if row.cause != Cause::Notification
+                    && row.template.kind.as_str() != "punctual:channel" =>
+            {
+                row.queue
+            }
+            Subject::Schedule(row) => row.queue,
+            _ => return all,
+        };
+        if !self.channels.is_empty() {
+            all.extend(self.queues[&queue.0].notify.as_deref().cloned());
+            all.extend(self.tenants[&subject.tenant().0].notify.as_deref().cloned());
+        }
+        all
+    }
+
+    pub(super) fn tell_channels(
+        &mut self,
+        own: Option<&Notify>,
+        (events, subject, news): (&[NoticeEvent], Subject<'_>, &News<'_>),
+    ) {
+        let (source, mut served) = (subject.source(), Vec::new());
+        for notify in self.settings(subject, own) {
+            for id in &notify.channels {
+                let key = (subject.tenant(), id.clone());
+                let Some(channel) = self.channels.get(&key).filter(|_| !served.contains(id)) else {
+                    continue;
+                };
+                let mut memory = channel.sources.get(&source).cloned().unwrap_or_default();
+                let Some(event) = self.wanted(&notify, (events, news), &memory) else {
+                    continue;
+                };
+                served.push(id.clone());
+                let is_due = self.is_due(&notify, &memory, event);
+                match self.event_to_send(&notify, (event, subject, news), &mut memory) {
+                    Some(payload) => {
+                        let new = New {
+                            tenant: key.0.0,
+                            queue: self.queue_for(&notify.queue, Some(key.0.0)),
+                            cause: Cause::Notification,
+                            template: template(&notify, (id, &source), &payload).expect("a kind"),
+                            due_at: self.now,
+                            ..New::default()
+                        };
+                        self.create(new).expect("there is room");
+                    }
+                    None if is_due => self.channel_fails(&key, NO_ROOM.to_owned()),
+                    None => {}
+                }
+                let channel = self.channels.get_mut(&key).expect("there");
+                channel.sources.insert(source.clone(), memory);
+            }
+        }
+    }
+
+    fn channel_fails(&mut self, key: &(TenantNo, ChannelId), error: String) {
+        let since = self.now;
+        let channel = self.channels.get_mut(key).expect("there");
+        match &mut channel.failure {
+            Some(failure) => failure.error = error,
+            none => *none = Some(ChannelFailure { since, error }),
+        }
+    }
+
+    pub(super) fn note_delivery(&mut self, row: &Execution, outcome: AttemptOutcome, error: &[u8]) {
+        let name = row.template.labels.get("channel");
+        let key = self.channels.keys().find(|(tenant, id)| {
+            *tenant == row.tenant && name.is_some_and(|name| name == id.as_str())
+        });
+        let is_delivery = row.template.kind.as_str() == "punctual:channel";
+        let Some(key) = key.filter(|_| is_delivery).cloned() else {
+            return;
+        };
+        if outcome == AttemptOutcome::Succeeded {
+            let channel = self.channels.get_mut(&key).expect("there");
+            (channel.failure, channel.delivered_at) = (None, Some(self.now));
+        } else if [AttemptOutcome::Failed, AttemptOutcome::AttemptTimeout].contains(&outcome) {
+            self.channel_fails(&key, attempt_error(outcome, error));
+        }
+    }
+
+    /// When an attempt that began at `began` next passes a `running_longer_than`.
+    pub(super) fn overdue_at(&self, row: &Execution, began: Timestamp) -> Option<Timestamp> {
+        let all = self.settings(Subject::Execution(row), row.template.notify.as_ref());
+        let times = all.iter().filter_map(|notify| notify.running_longer_than);
+        let times = times.map(|limit: Millis| began.plus(limit));
+        times.filter(|at| *at > self.now).min()
+    }
+
+    pub(super) fn look_at_lease(&mut self, name: &(u32, String)) {
+        let open = self.open[name].clone();
+        let (row, mut lease) = (open.row, open.lease.expect("leased"));
+        let Some(at) = lease.overdue_at.filter(|at| *at <= self.now) else {
+            return;
+        };
+        let news = News::RunningLong {
+            execution: &row,
+            attempt: lease.attempt,
+            passed: (at.since(lease.granted_at), self.now.since(lease.granted_at)),
+        };
+        let schedule = row.occurrence.as_ref().map(|of| of.schedule.to_string());
+        let schedule = (name.0, schedule.unwrap_or_default());
+        let known = self.schedules.get(&schedule).cloned();
+        let mut planned = known.filter(|planned| planned.status.open.contains(&row.id));
+        self.give_notice(
+            row.template.notify.as_ref(),
+            (&[NoticeEvent::RunningLong], Subject::Execution(&row), &news),
+            planned.as_mut().map(|planned| &mut planned.status.told),
+        );
+        self.schedules
+            .extend(planned.map(|planned| (schedule, planned)));
+        lease.overdue_at = self.overdue_at(&row, lease.granted_at);
+        self.open.get_mut(name).expect("there").lease = Some(lease);
+    }
+}

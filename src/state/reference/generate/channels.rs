@@ -1,0 +1,66 @@
+//! Channels, and the settings that name them.
+
+use std::collections::BTreeSet;
+
+use super::{Dice, Model, expect, queue, schedules, tenant, work};
+use punctual_base::ids::{ChannelId, Kind};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::channel::{KIND, PutChannel, PutSubscription, Subscriber};
+use punctual_model::command::{Batch, Command, Envelope};
+use punctual_model::notice::{NoticeEvent, Notify};
+
+fn channel(dice: &mut Dice) -> ChannelId {
+    ChannelId::new(dice.word(&["ops", "pager"])).expect("a name")
+}
+
+/// Adds channels and the events of feature level 3.
+pub(super) fn extend(mut notify: Notify, dice: &mut Dice) -> Notify {
+    notify.on.insert(NoticeEvent::Recovered);
+    notify.running_longer_than = dice.maybe(|dice| Millis(*dice.pick(&[500, 2_000])));
+    let running_long = notify.running_longer_than.map(|_| NoticeEvent::RunningLong);
+    notify.on.extend(running_long);
+    notify.channels = BTreeSet::from([channel(dice), channel(dice)]);
+    if dice.once_in(2) {
+        notify.kind = Kind::new(KIND).expect("a kind");
+    }
+    notify
+}
+
+pub(super) fn command(dice: &mut Dice) -> Command {
+    if dice.once_in(2) {
+        let definition = (!dice.once_in(6)).then(|| dice.word(&["{}", "{ }"]).to_owned());
+        return PutChannel {
+            tenant: tenant(dice),
+            id: channel(dice),
+            definition,
+            expect: expect(None, dice),
+        }
+        .into();
+    }
+    let subscriber = match dice.once_in(2) {
+        true => Subscriber::Tenant(tenant(dice)),
+        false => Subscriber::Queue(queue(dice)),
+    };
+    let notify = (!dice.once_in(6)).then(|| Box::new(extend(work::notify(dice), dice)));
+    PutSubscription { subscriber, notify }.into()
+}
+
+/// The next entry of a history that is mostly jobs with channels.
+pub(in crate::reference) fn batch(model: &Model, dice: &mut Dice) -> Batch {
+    if model.now == Timestamp::EPOCH {
+        return super::batch(model, dice);
+    }
+    let one = |_| {
+        Envelope::leader(match dice.below(12) {
+            0 => command(dice),
+            1 | 2 => Command::Schedule(schedules::command(model, dice)),
+            3..=5 if model.open.len() < 30 => Command::Execution(work::execution(model, dice)),
+            _ => Command::Lease(work::lease(model, dice)),
+        })
+    };
+    Batch {
+        proposed_at: model.now.plus(Millis(700)),
+        term: model.cluster.office_term,
+        commands: (0..10).map(one).collect(),
+    }
+}
