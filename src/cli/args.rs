@@ -10,8 +10,8 @@ use clap::{Args, Parser, Subcommand};
 use super::failure::Failure;
 use super::output::{Color, Format};
 use super::{
-    audit, backup, brake, calendar, cluster, execution, exit, forecast, import, key, kind, login,
-    operation, preview, queue, schedule, tenant, throttle, token, tzdata, workers,
+    audit, backup, brake, calendar, channel, cluster, execution, exit, forecast, import, key, kind,
+    login, operation, preview, queue, schedule, tenant, throttle, token, tzdata, workers,
 };
 use punctual_base::rt::SystemClock;
 use punctual_base::time::{Clock, Timestamp, duration};
@@ -307,6 +307,9 @@ pub(super) enum Noun {
     /// Manage calendars of holidays and other excluded days.
     #[command(subcommand)]
     Calendar(calendar::Verb),
+    /// Manage channels for notifications: Slack, Discord, Teams, PagerDuty, ntfy, email and webhooks.
+    #[command(subcommand)]
+    Channel(channel::Verb),
     /// Show or update the cluster's time zone data.
     #[command(subcommand)]
     Tzdata(tzdata::Verb),
@@ -346,6 +349,7 @@ impl Noun {
                 | Self::Throttle(_)
                 | Self::Brake(_)
                 | Self::Calendar(_)
+                | Self::Channel(_)
                 | Self::Preview(_)
                 | Self::Forecast(_)
                 | Self::Import(_)

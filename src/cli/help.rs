@@ -13,7 +13,10 @@ pub(super) const GLOBAL: &str =
 
 /// Headings of the top-level help, with the everyday commands first.
 const GROUPS: &[(&str, &str)] = &[
-    ("Everyday", "status schedule execution worker queue preview"),
+    (
+        "Everyday",
+        "status schedule execution worker queue channel preview",
+    ),
     ("Schedules", "import calendar forecast tzdata"),
     (
         "Limits and bulk changes",

@@ -126,7 +126,7 @@ fn as_json(text: &str) -> Option<Json> {
 }
 
 /// Reads `Name: value` for clap.
-fn header(text: &str) -> Result<(String, String), String> {
+pub(super) fn header(text: &str) -> Result<(String, String), String> {
     match text.split_once(':') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.trim().to_owned())),
         _ => Err("write 'name: value'".into()),

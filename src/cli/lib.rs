@@ -33,6 +33,7 @@ mod body;
 mod brake;
 mod calendar;
 mod changes;
+mod channel;
 mod cluster;
 mod compare;
 mod completions;
@@ -241,6 +242,7 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
         Noun::Feed(verb) => feed::run(verb, &client, output).await,
         Noun::Cluster(verb) => cluster::run(verb, &client, output).await,
         Noun::Calendar(verb) => calendar::run(verb, &client, output).await,
+        Noun::Channel(verb) => channel::run(verb, &client, output).await,
         Noun::Tzdata(verb) => tzdata::run(verb, &client, output).await,
         Noun::Forecast(args) => forecast::run(args, &client, output).await,
         Noun::Preview(rule) => preview::run(rule, &client, output).await,

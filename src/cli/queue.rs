@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::args::{PauseArgs, ResumeArgs, pair};
 use super::body::Body;
+use super::channel::Subscribe;
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
@@ -35,6 +36,8 @@ pub(super) enum Verb {
         /// Queue name.
         queue: String,
     },
+    /// Show or set the channels that hear about all jobs of a queue.
+    Notify(Subscribe),
     /// List queues.
     List(PageArgs),
     /// Stop starting executions from a queue.
@@ -130,6 +133,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.get_queue(&queue).await?;
             output.answer(&answer, |q| show(q, output));
         }
+        Verb::Notify(settings) => settings.run("/v1/queues", client, output).await?,
         Verb::List(page) => list(&page, client, output).await?,
         Verb::Pause { queue, pause } => {
             let answer = client.pause_queue(&queue, &pause.body()).await?;

@@ -59,6 +59,7 @@ fn last_backup(backup: &BackupStatus) -> String {
 /// The command that says more.
 fn way(concern: &Concern, own: &str) -> String {
     let words = match concern.object {
+        ConcernObject::Cluster if concern.condition == "channel" => "channel get",
         ConcernObject::Cluster => return "cluster status".to_owned(),
         ConcernObject::DeadLetters => "execution list --group",
         ConcernObject::Schedule => "schedule get",

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::args::{PauseArgs, ResumeArgs};
 use super::body::Body;
+use super::channel::Subscribe;
 use super::exit::Code;
 use super::failure::Failure;
 use super::key::RateArgs;
@@ -44,6 +45,8 @@ pub(super) enum Verb {
         #[arg(long, conflicts_with = "labels")]
         none: bool,
     },
+    /// Show or set the channels that hear about all jobs of a tenant.
+    Notify(Subscribe),
     /// List tenants.
     List(PageArgs),
     /// Disable a tenant now, and delete all of its data after a grace period.
@@ -142,6 +145,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             };
             output.answer(&answer, |indexed| show_indexed(indexed, output));
         }
+        Verb::Notify(settings) => settings.run("/v1/tenants", client, output).await?,
         Verb::List(page) => {
             let fetch = |size, cursor: Option<String>| async move {
                 client.list_tenants(Some(size), cursor.as_deref()).await

@@ -52,6 +52,7 @@ mod batching;
 mod brakes;
 mod calendars;
 mod call;
+mod channels;
 mod cluster;
 mod drift;
 mod environment;

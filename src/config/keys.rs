@@ -217,6 +217,19 @@ const TOP: &[Key] = &[
         )
     },
     Key {
+        example: "\"https://jobs.example.com\"",
+        range: "an http or https URL without a path",
+        since: "0.2.0",
+        set: |c, v| url(v).map(|u| c.console_url = Some(u)),
+        get: |c| quoted(c.console_url.as_ref()?),
+        ..key(
+            "console_url",
+            &[
+                "The URL at which people reach the console, for links in notifications. Default: api_url.",
+            ],
+        )
+    },
+    Key {
         default: "[]",
         range: "names without a port, such as [\"jobs.example.com\"]",
         set: |c, v| hosts(v).map(|h| c.api_hosts = h),

@@ -69,6 +69,8 @@ pub struct ServeConfig {
     pub listen: SocketAddr,
     /// URL under which clients and the other nodes reach this node's API; derived from `listen` when absent.
     pub api_url: Option<String>,
+    /// URL of the console in notifications; [`ServeConfig::own_api_url`] when absent.
+    pub console_url: Option<String>,
     /// Further names under which clients reach it, such as that of a load balancer.
     pub api_hosts: Vec<String>,
     /// The certificate that clients are shown; without one the API speaks plain HTTP.
@@ -283,6 +285,7 @@ impl Default for ServeConfig {
             disk_reserve: None,
             listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), DEFAULT_PORT),
             api_url: None,
+            console_url: None,
             api_hosts: Vec::new(),
             tls: TlsConfig::default(),
             peer_tls: TlsConfig::default(),

@@ -3,6 +3,7 @@
 //! Each row is a call of the API with the fields that its form has. Path, rights, and what the call does come from the API's own
 //! table of calls. Callers: buttons, and [`crate::form`].
 
+mod channel;
 mod control;
 mod schedule;
 
@@ -51,6 +52,8 @@ pub(crate) enum Then {
     Operation,
     /// To the plan that the answer names.
     Plan,
+    /// Back if the test message was delivered, and otherwise to its execution, which shows why not.
+    TestResult,
     /// To a list of the tenant: the object is gone.
     List(&'static str),
 }
@@ -485,7 +488,10 @@ impl Action {
 
     /// All of them.
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
-        ACTIONS.iter().chain(control::ACTIONS)
+        ACTIONS
+            .iter()
+            .chain(control::ACTIONS)
+            .chain(channel::ACTIONS)
     }
 }
 

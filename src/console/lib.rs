@@ -49,6 +49,7 @@ const SCRIPT: &str = concat!(
 const PLACES: &[&str] = &[
     "",
     "audit",
+    "channels",
     "cluster",
     "console",
     "dead-letters",

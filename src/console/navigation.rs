@@ -11,7 +11,7 @@ use crate::show::encoded;
 use crate::visitor::{Visitor, read};
 
 /// The lists that exist for each tenant and for all tenants.
-const LISTS: [&str; 3] = ["schedules", "executions", "dead-letters"];
+const LISTS: [&str; 4] = ["schedules", "executions", "dead-letters", "channels"];
 /// Groups of pages, each page with its path and title.
 const MENU: &[(&str, &[(&str, &str)])] = &[
     (
@@ -37,6 +37,7 @@ const MENU: &[(&str, &[(&str, &str)])] = &[
         "Admin",
         &[
             ("tenants", "Tenants"),
+            ("channels", "Channels"),
             ("cluster", "Cluster"),
             ("audit", "Audit"),
             ("docs", "API"),

@@ -3,6 +3,7 @@
 //! Each page is a few reads of the API and a template. Lists have fifty rows and a way to the next ones.
 
 mod across;
+mod channels;
 mod cluster;
 mod dead_letters;
 mod drift;
@@ -58,7 +59,7 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["workers"] => queues::workers(visitor).await,
         ["cluster"] => cluster::page(visitor).await,
         ["audit"] => cluster::audit(visitor).await,
-        [list @ ("schedules" | "executions" | "dead-letters")] => {
+        [list @ ("schedules" | "executions" | "dead-letters" | "channels")] => {
             match Tenants::of(visitor).await.select("").as_str() {
                 "" => list_in(visitor, "", list).await,
                 only => Err(Refused::See(list_address(only, list) + &visitor.filters())),
@@ -84,6 +85,7 @@ async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, R
         "schedules" => schedules::all(visitor, tenant).await,
         "executions" => executions::all(visitor, tenant).await,
         "dead-letters" => dead_letters::groups(visitor, tenant).await,
+        "channels" => channels::all(visitor, tenant).await,
         _ => Err(Refused::no_page()),
     }
 }

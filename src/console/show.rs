@@ -160,7 +160,7 @@ impl Mark {
         let (class, mark) = match word {
             "active" | "ok" | "in_sync" | "approved" => ("ok", '✓'),
             "paused" => ("late", '‖'),
-            "completed" | "skipped" | "rejected" | "draft" | "deleting" => ("off", '–'),
+            "completed" | "skipped" | "rejected" | "draft" | "deleting" | "unused" => ("off", '–'),
             "awaiting_approval" | "awaiting_window" => ("late", '○'),
             "drifted" => ("late", '≠'),
             "unknown" => ("bad", '?'),

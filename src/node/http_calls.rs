@@ -3,7 +3,7 @@
 //! Purpose: calling a URL on a schedule needs no program of one's own. Callers: `node::assemble`.
 //! Invariants:
 //! 1. It is a worker like any other: leases, retries and limits hold for it as they are, and it claims from every queue
-//!    what only workers for calls get.
+//!    what only workers for calls get. It also delivers to [`channels`].
 //! 2. It speaks to the API of its own node without a connection and without a token: as [`Origin::Node`], which nobody
 //!    outside the process can be. On a node that does not lead, the API passes its calls on.
 //! 3. Without work it costs one waiting claim a node, and without a leader nothing.
@@ -19,6 +19,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
+use crate::channels::{self, Sender};
 use punctual_api::Api;
 use punctual_api::access::Credential;
 use punctual_api::call;
@@ -33,9 +34,10 @@ use punctual_client::worker::{
 };
 use punctual_client::{Client, Error, Options, Request, Response, Transport, TransportError};
 use punctual_config::ServeConfig;
+use punctual_model::channel;
 use punctual_raft::Consensus;
 use punctual_wire::{
-    Claim, ClaimResult, HttpCall, RenewLeases, ReportLeases, ReportResults, Warning,
+    Channel, Claim, ClaimResult, HttpCall, RenewLeases, ReportLeases, ReportResults, Warning,
 };
 
 /// What the client calls this node; nothing looks it up.
@@ -64,6 +66,7 @@ pub(super) struct HttpCalls {
 /// Makes the calls.
 struct Making {
     handler: HttpHandler,
+    sender: Sender,
     /// A place for each call under way.
     places: Semaphore,
     is_running: AtomicBool,
@@ -77,12 +80,19 @@ impl HttpWorker for Making {
     fn check(&self, tenant: &str, call: &HttpCall) -> Vec<Warning> {
         self.handler.check(tenant, call)
     }
+
+    fn check_channel(&self, tenant: &str, channel: &Channel) -> Vec<Warning> {
+        channels::check(&self.handler, tenant, channel)
+    }
 }
 
 impl Making {
     async fn call(self: Arc<Self>, work: Work) -> Outcome {
         let _place = self.places.acquire().await;
-        self.handler.run(work).await
+        match work.lease().kind == channel::KIND {
+            true => Box::pin(self.sender.deliver(&self.handler, &work)).await,
+            false => self.handler.run(work).await,
+        }
     }
 }
 
@@ -105,8 +115,13 @@ impl HttpCalls {
         if let Some(proxy) = &wanted.proxy {
             handler = handler.with_proxy(proxy, wanted.no_proxy.clone())?;
         }
+        let console_url = config.console_url.clone();
         let making = Arc::new(Making {
             handler,
+            sender: Sender {
+                api: Arc::downgrade(api),
+                console_url: console_url.unwrap_or_else(|| config.own_api_url()),
+            },
             places: Semaphore::new(width::to_usize(wanted.slots.into())),
             is_running: AtomicBool::new(true),
         });
@@ -115,6 +130,10 @@ impl HttpCalls {
         settings.slots = wanted.slots;
         settings.drain_timeout = Some(LAST_CALLS);
         http::claim_calls(&mut settings);
+        settings
+            .kinds
+            .get_or_insert_default()
+            .push(channel::KIND.to_owned());
         let (node, random) = (config.node_id, Arc::clone(rt));
         // The leader remembers which ids were drained, so each start has a new one.
         let settings = move || Settings {

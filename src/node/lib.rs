@@ -20,6 +20,7 @@
 
 mod assemble;
 mod certificates;
+mod channels;
 mod clock;
 mod data_dir;
 mod disk;

@@ -16,6 +16,7 @@ impl Doing<'_> {
             schedule_id: Option<String>,
             operation: Option<String>,
             plan_id: Option<String>,
+            delivered: bool,
         }
         let made = serde_json::from_slice::<Made>(&reply.body).unwrap_or_default();
         let tenant = encoded(self.visitor.param("tenant").unwrap_or_default());
@@ -24,6 +25,8 @@ impl Doing<'_> {
         };
         let next = match self.action.then {
             Then::Back => None,
+            Then::TestResult if made.delivered => None,
+            Then::TestResult => return place("executions", made.execution_id).unwrap_or_default(),
             Then::Execution => place("executions", made.execution_id),
             Then::Schedule => place("schedules", made.schedule_id),
             Then::Operation => made

@@ -131,6 +131,9 @@ impl Page<'_> {
             encoded(&concern.id),
         );
         match concern.object {
+            ConcernObject::Cluster if concern.condition == "channel" => {
+                (format!("/t/{tenant}/channels"), "Open")
+            }
             ConcernObject::Cluster => ("/cluster".to_owned(), "Open"),
             ConcernObject::DeadLetters => (format!("/t/{tenant}/dead-letters/{id}"), "Review"),
             ConcernObject::Schedule => (format!("/t/{tenant}/schedules/{id}"), "Open"),

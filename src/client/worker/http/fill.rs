@@ -66,6 +66,14 @@ impl<'a> Filler<'a> {
         self.fill(text, Missing::Fails, str::to_owned)
     }
 
+    pub(super) fn text(
+        &mut self,
+        text: &str,
+        encode: impl Fn(&str) -> String,
+    ) -> Result<String, String> {
+        self.fill(text, Missing::FailsIfName, encode)
+    }
+
     /// In the path a secret may span several segments, as those of Slack do.
     pub(super) fn url(&mut self, url: &str) -> Result<String, String> {
         let in_path = |value: &str| segment(value).replace("%2F", "/").replace("%3A", ":");

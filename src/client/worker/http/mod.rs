@@ -26,10 +26,11 @@ use super::{Handler, Outcome, Stop, Work};
 use crate::transport::chain;
 use crate::{Authorities, Error, tls};
 use punctual_wire::http_call::{KIND, LABEL};
-use punctual_wire::{HttpCall, HttpPayload};
+use punctual_wire::{HttpCall, HttpPayload, Lease};
 
 mod answer;
 mod check;
+mod delivery;
 mod fill;
 mod hosts;
 mod places;
@@ -39,6 +40,8 @@ mod request;
 mod secrets;
 
 use answer::Answer;
+#[doc(hidden)]
+pub use delivery::Delivery;
 use fill::Filler;
 use hosts::Hosts;
 use places::{Places, Resolver, bare, covers};
@@ -125,11 +128,21 @@ impl HttpHandler {
 
     async fn call(&self, work: &Work, call: &HttpCall) -> Result<Outcome, Outcome> {
         let lease = work.lease();
+        let mut filler = Filler::new(&self.secrets, &lease.tenant);
+        self.call_as(work, lease, call, &mut filler).await
+    }
+
+    async fn call_as(
+        &self,
+        work: &Work,
+        lease: &Lease,
+        call: &HttpCall,
+        filler: &mut Filler<'_>,
+    ) -> Result<Outcome, Outcome> {
         let url = request::url_of(call)?;
         let allowed = self.places.check(&lease.tenant, &url);
         allowed.map_err(|why| Outcome::fail_for_good("Forbidden", why))?;
-        let mut filler = Filler::new(&self.secrets, &lease.tenant);
-        let request = request::build(lease, call, &mut filler)?;
+        let request = request::build(lease, call, filler)?;
         let host = url.host_str().unwrap_or_default();
         let share = unless_stopped(work, self.hosts.enter(host)).await?;
         let _share = share.ok_or_else(|| Outcome::Release {
@@ -146,7 +159,7 @@ impl HttpHandler {
         let left = timeout.saturating_sub(began.elapsed());
         let give_up = async { _ = tokio::time::timeout(left, work.stopped()).await };
         let answer = Answer::read(response, give_up).await;
-        Ok(answer.outcome(call, &filler, began.elapsed()))
+        Ok(answer.outcome(call, filler, began.elapsed()))
     }
 
     async fn send(

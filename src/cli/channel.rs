@@ -1,0 +1,266 @@
+//! `punctual channel …`, and `notify` of `tenant` and `queue`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::body::Body;
+use super::changes;
+use super::exit::Code;
+use super::failure::Failure;
+use super::http_call::header;
+use super::occurrence::shown;
+use super::output::Output;
+use super::paging::{self, PageArgs};
+use super::settings::{self, Write};
+use punctual_client::{Call, Client, Method};
+use punctual_wire::{Channel, ChannelType, Json, Notify};
+
+/// Verbs of `channel`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Create or replace a channel.
+    Put(Box<Put>),
+    /// Send a test message and wait for the result.
+    Test(Which),
+    /// Show a channel, and whether it delivers.
+    Get(Which),
+    /// List channels.
+    List(PageArgs),
+    /// Delete a channel.
+    Delete(Which),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Which {
+    /// Channel name.
+    channel: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Put {
+    /// Channel name.
+    channel: String,
+    /// The service that receives the messages.
+    #[arg(long = "type", value_name = "TYPE", value_parser = ChannelType::ALL.map(|(_, word)| word), required_unless_present = "file")]
+    kind: Option<String>,
+    /// The webhook URL or ntfy topic URL. For email, the mail server: smtps://HOST (TLS), smtp://HOST (STARTTLS) or
+    /// smtp+insecure://HOST. '${NAME}' reads the URL, or a part of its path, from a secret.
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
+    /// The PagerDuty integration key, or an ntfy access token. Can be '${NAME}'.
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+    /// How many of the job's last log lines a message includes (default: 10).
+    #[arg(long, value_name = "N")]
+    log_lines: Option<u32>,
+    /// Read the channel from a JSON file. `-` is standard input. Flags override the file.
+    #[arg(long, short, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Check the channel without saving it.
+    #[arg(long)]
+    dry_run: bool,
+    /// The sender's address.
+    #[arg(long, value_name = "ADDRESS", help_heading = "Email")]
+    from: Option<String>,
+    /// A recipient's address. Repeatable.
+    #[arg(long, value_name = "ADDRESS", help_heading = "Email")]
+    to: Vec<String>,
+    /// The user name on the mail server.
+    #[arg(long, value_name = "NAME", help_heading = "Email")]
+    username: Option<String>,
+    /// The password on the mail server. Use '${NAME}' to read it from a secret.
+    #[arg(long, value_name = "PASSWORD", help_heading = "Email")]
+    password: Option<String>,
+    /// A template for the body: JSON, or any text. {{title}}, {{text}}, {{event}}, {{name}}, {{tenant}}, {{execution_id}},
+    /// {{error}}, {{log}}, {{link}} and {{at}} are replaced. In JSON, put them inside strings.
+    #[arg(long, value_name = "TEMPLATE", help_heading = "Webhook")]
+    body: Option<String>,
+    /// Request header. In 'authorization: Bearer ${api_key}', ${api_key} names a secret. Repeatable.
+    #[arg(long = "header", value_name = "NAME: VALUE", value_parser = header, help_heading = "Webhook")]
+    headers: Vec<(String, String)>,
+    /// Sign the request (Standard Webhooks) with the secret of this name.
+    #[arg(long, value_name = "SECRET", help_heading = "Webhook")]
+    sign: Option<String>,
+}
+
+pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+    match verb {
+        Verb::Put(put) => {
+            let (name, dry_run) = (put.channel.clone(), put.dry_run);
+            let answer = client
+                .put_channel(&name, &put.into_body()?, dry_run)
+                .await?;
+            output.answer(&answer, |it| {
+                changes::headline(answer.outcome.as_deref(), &name, dry_run, output);
+                warn(it, output);
+            });
+        }
+        Verb::Test(Which { channel }) => {
+            let answer = client.test_channel(&channel).await?;
+            output.answer(&answer, |result| match &result.error {
+                None => output.line(&format!("delivered a test message to {channel}")),
+                Some(error) => output.line(&format!("could not deliver to {channel}: {error}")),
+            });
+            if !answer.value.delivered {
+                return Ok(Code::Unsuccessful);
+            }
+        }
+        Verb::Get(which) => {
+            let answer = client.get_channel(&which.channel).await?;
+            output.answer(&answer, |it| {
+                let mut facts = facts(it);
+                facts.retain(|(_, value)| !value.is_empty());
+                output.record(&facts);
+                warn(it, output);
+            });
+        }
+        Verb::List(page) => {
+            let fetch = |size, cursor: Option<String>| async move {
+                client.list_channels(Some(size), cursor.as_deref()).await
+            };
+            let headings = ["CHANNEL", "TYPE", "STATE", "LAST DELIVERY", "ERROR"];
+            let row = |it: &Channel| {
+                facts(it)
+                    .into_iter()
+                    .take(headings.len())
+                    .map(|(_, value)| value)
+                    .collect()
+            };
+            paging::list(&page, output, &headings, fetch, row).await?;
+        }
+        Verb::Delete(Which { channel }) => {
+            let answer = client.delete_channel(&channel).await?;
+            output.answer(&answer, |_| output.line(&format!("deleted {channel}")));
+        }
+    }
+    Ok(Code::Ok)
+}
+
+impl Put {
+    fn into_body(self) -> Result<Body, Failure> {
+        let mut body = Body::from_file(self.file.as_deref())?;
+        body.set("type", self.kind);
+        body.set("url", self.url);
+        body.set("key", self.key);
+        body.set("log_lines", self.log_lines);
+        body.set("from", self.from);
+        body.set("to", Some(self.to).filter(|to| !to.is_empty()));
+        body.set("username", self.username);
+        body.set("password", self.password);
+        body.set("sign", self.sign);
+        body.add_pairs("headers", &self.headers);
+        match self.body.map(|text| (Json::from_text(text.clone()), text)) {
+            Some((Ok(json), _)) => body.set_json("body", Some(json)),
+            // Sent as text, such a template would not escape its values.
+            Some((Err(why), text))
+                if text
+                    .trim_start()
+                    .trim_start_matches(['{', ' ', '\n'])
+                    .starts_with('"') =>
+            {
+                return Err(Failure::usage(format!(
+                    "--body is not valid JSON ({why}); put each placeholder inside a string, as in {{\"text\": \"{{{{title}}}}\"}}"
+                )));
+            }
+            other => body.set("body", other.map(|(_, text)| text)),
+        }
+        Ok(body)
+    }
+}
+
+fn warn(channel: &Channel, output: &Output) {
+    for warning in channel.status.iter().flat_map(|status| &status.warnings) {
+        output.note(&format!("warning: {}", warning.detail));
+    }
+}
+
+/// The columns of the list come first. Keys, passwords and header values are shown only with `--output json`.
+fn facts(it: &Channel) -> Vec<(&'static str, String)> {
+    let status = it.status.clone().unwrap_or_default();
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
+    let state = match (status.failing_since, status.delivered_at) {
+        (Some(_), _) => format!("failing since {}", shown(status.failing_since)),
+        (None, Some(_)) => "ok".to_owned(),
+        (None, None) => "unused".to_owned(),
+    };
+    vec![
+        ("channel", text(&it.channel)),
+        ("type", text(&it.kind)),
+        ("state", state),
+        ("last delivery", shown(status.delivered_at)),
+        ("error", text(&status.error)),
+        ("url", text(&it.url)),
+        ("from", text(&it.from)),
+        ("to", it.to.clone().unwrap_or_default().join(", ")),
+        ("username", text(&it.username)),
+        ("body", it.body.as_ref().map_or("", Json::text).to_owned()),
+        ("log lines", text(&it.log_lines.map(|n| n.to_string()))),
+    ]
+}
+
+/// Arguments of `tenant notify` and `queue notify`. Without flags, they show the current settings.
+#[derive(Debug, Args)]
+pub(super) struct Subscribe {
+    /// Name of the tenant or queue.
+    name: String,
+    /// A channel to notify. Repeatable. The channels replace the current ones.
+    #[arg(long = "channel", value_name = "NAME")]
+    channels: Vec<String>,
+    /// Event to notify on: failed, recovered, dead_lettered, succeeded, skipped, paused_itself or running_longer_than:1h
+    /// (default: failed and recovered). Repeatable.
+    #[arg(long, value_name = "EVENT", requires = "channels")]
+    on: Vec<String>,
+    /// Minimum time between two messages about the same job and event (default: 5m).
+    #[arg(long, value_name = "DURATION", requires = "channels")]
+    at_most_every: Option<String>,
+    /// Stop notifying.
+    #[arg(long, conflicts_with = "channels")]
+    off: bool,
+    /// Show what would change without changing it.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Subscribe {
+    /// `collection` is `/v1/tenants` or `/v1/queues`.
+    pub(super) async fn run(
+        self,
+        collection: &str,
+        client: &Client,
+        output: &Output,
+    ) -> Result<(), Failure> {
+        let path = format!("{}/notify", settings::path(collection, &self.name));
+        if self.channels.is_empty() && !self.off {
+            let answer = client.call::<Notify>(Call::new(Method::Get, path)).await?;
+            output.answer(&answer, |it| match it.events() {
+                None => output.line(&format!("{} notifies no channels", self.name)),
+                Some(events) => output.record(&[
+                    ("channels", it.channels().collect::<Vec<_>>().join(", ")),
+                    ("on", events.join(", ")),
+                    (
+                        "at most every",
+                        it.at_most_every
+                            .map(|span| span.to_string())
+                            .unwrap_or_default(),
+                    ),
+                ]),
+            });
+            return Ok(());
+        }
+        let mut body = Body::default();
+        body.set(
+            "channels",
+            Some(self.channels).filter(|all| !all.is_empty()),
+        );
+        body.set("on", Some(self.on).filter(|all| !all.is_empty()));
+        body.set("at_most_every", self.at_most_every);
+        let write = Write {
+            path,
+            name: &self.name,
+            if_revision: None,
+            dry_run: self.dry_run,
+        };
+        write.put::<Notify>(&body, client, output).await.map(drop)
+    }
+}

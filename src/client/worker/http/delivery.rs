@@ -1,0 +1,113 @@
+//! The address guard and the secrets of HTTP jobs, for messages that the caller composes itself.
+//!
+//! Callers: a node, when it delivers to a channel. Invariant: the body of a request is sent as it is, so text that a job wrote
+//! cannot read a secret.
+
+use std::net::SocketAddr;
+
+use reqwest::Url;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::fill::Filler;
+use super::places::bare;
+use super::{HttpHandler, REST};
+use crate::worker::{Outcome, Work};
+use punctual_wire::{Cause, HttpCall};
+
+/// One message of a tenant, with the secrets that it has used.
+#[doc(hidden)]
+pub struct Delivery<'a> {
+    handler: &'a HttpHandler,
+    tenant: &'a str,
+    filler: Filler<'a>,
+}
+
+impl HttpHandler {
+    /// Begins a message of `tenant`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn delivery<'a>(&'a self, tenant: &'a str) -> Delivery<'a> {
+        Delivery {
+            handler: self,
+            tenant,
+            filler: Filler::new(&self.secrets, tenant),
+        }
+    }
+}
+
+impl Delivery<'_> {
+    /// Replaces each `${NAME}` by the encoded secret.
+    ///
+    /// # Errors
+    /// Why a secret cannot be read.
+    pub fn fill(&mut self, text: &str, encode: impl Fn(&str) -> String) -> Result<String, String> {
+        self.filler.text(text, encode)
+    }
+
+    /// Treats `text` as a secret that errors must not repeat.
+    pub fn conceal(&mut self, text: &str) {
+        self.filler.redactor.add(text);
+    }
+
+    /// `text` without the secrets.
+    #[must_use]
+    pub fn hide(&self, text: &str) -> String {
+        self.filler.redactor.hide(text)
+    }
+
+    /// Sends a request. Secrets are filled into its URL and headers.
+    pub async fn send(&mut self, work: &Work, call: &HttpCall) -> Outcome {
+        // The bodies of notifications are never filled.
+        let mut lease = work.lease().clone();
+        lease.cause = Cause::Notification;
+        let sent = self.handler.call_as(work, &lease, call, &mut self.filler);
+        sent.await.unwrap_or_else(|early| early)
+    }
+
+    /// Checks a host without resolving its name.
+    ///
+    /// # Errors
+    /// Why the tenant may not connect to it.
+    pub fn check_host(&self, host: &str) -> Result<(), String> {
+        let url = Url::parse(&format!("http://{host}/"));
+        let url = url.map_err(|why| format!("the host is invalid: {why}"))?;
+        self.handler.places.check_in_advance(self.tenant, &url)
+    }
+
+    /// The addresses of a host that may be connected to, and a slot of that host's share. Connecting to exactly these addresses
+    /// keeps a name from changing its address after the check.
+    ///
+    /// # Errors
+    /// The outcome of the attempt, if there are none.
+    pub async fn resolve(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> Result<(Vec<SocketAddr>, OwnedSemaphorePermit), Outcome> {
+        let forbidden = |why: String| Outcome::fail_for_good("Forbidden", why);
+        self.check_host(host).map_err(forbidden)?;
+        let found = tokio::net::lookup_host((bare(host), port)).await;
+        let unknown =
+            |why| Outcome::fail("Connection", format!("{host} cannot be resolved: {why}"));
+        let (mut open, mut closed) = (Vec::new(), format!("{host} has no address"));
+        for address in found.map_err(unknown)? {
+            match self
+                .handler
+                .places
+                .check_for_proxy(host, Ok(vec![address.ip()]))
+            {
+                Ok(()) => open.push(address),
+                Err(why) => closed = why,
+            }
+        }
+        if open.is_empty() {
+            return Err(forbidden(closed));
+        }
+        let slot = self.handler.hosts.enter(host).await;
+        let slot = slot.ok_or_else(|| Outcome::Release {
+            delay: REST,
+            reason: format!("{host} has too many open connections"),
+        })?;
+        Ok((open, slot))
+    }
+}

@@ -1,0 +1,24 @@
+//! The rows of the table for channels.
+
+use super::{Action, REASON, Then, action};
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        then: Then::TestResult,
+        ..action(
+            "testChannel",
+            "Test",
+            "The test message was delivered.",
+            &[],
+        )
+    },
+    Action {
+        is_grave: true,
+        ..action(
+            "deleteChannel",
+            "Delete",
+            "The channel was deleted.",
+            &[REASON],
+        )
+    },
+];

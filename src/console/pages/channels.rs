@@ -1,0 +1,67 @@
+//! Channels: where notifications go, and whether they arrive.
+
+use askama::Template;
+use punctual_api::reply::Reply;
+use punctual_wire::{Channel, ChannelStatus};
+
+use super::across::{self, Part};
+use super::{List, drawn};
+use crate::frame::{Button, Frame};
+use crate::visitor::{Refused, Visitor};
+
+#[derive(Template)]
+#[template(path = "channels.html")]
+struct All<'a> {
+    f: &'a Frame,
+    list: List<Part<Row>>,
+}
+
+struct Row {
+    name: String,
+    kind: String,
+    /// The recipients or the host. The rest of a URL is often its secret.
+    destination: String,
+    state: &'static str,
+    status: ChannelStatus,
+    test: Button,
+    delete: Button,
+}
+
+fn row(visitor: &Visitor, tenant: &str, channel: Channel) -> Row {
+    let name = channel.channel.unwrap_or_default();
+    let status = channel.status.unwrap_or_default();
+    let url = channel.url.unwrap_or_default();
+    let host = url.split(['/', '?']).nth(2).unwrap_or(&url).to_owned();
+    let named = [("tenant", tenant), ("channel", name.as_str())];
+    Row {
+        kind: channel.kind.unwrap_or_default(),
+        destination: channel.to.map_or(host, |to| to.join(", ")),
+        state: match (status.failing_since, status.delivered_at) {
+            (Some(_), _) => "failing",
+            (None, Some(_)) => "ok",
+            (None, None) => "unused",
+        },
+        test: visitor.button("testChannel", &named),
+        delete: visitor.button("deleteChannel", &named),
+        status,
+        name,
+    }
+}
+
+pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
+    let (list, _) = across::list::<Channel>(visitor, (tenant, "channels"), &[]).await?;
+    let rows = |part: Part<Channel>| Part {
+        items: part
+            .items
+            .into_iter()
+            .map(|it| row(visitor, &part.tenant, it))
+            .collect(),
+        tenant: part.tenant,
+        more: part.more,
+    };
+    drawn(&All {
+        // The buttons depend on who looks, and refreshes are shared.
+        f: &Frame::new(visitor, "Channels", "Channels").await.every(0),
+        list: list.map(rows),
+    })
+}

@@ -1,0 +1,268 @@
+//! Delivers notifications to channels.
+//!
+//! Callers: `http_calls`, whose worker claims the executions of kind [`punctual_model::channel::KIND`]. Reading order:
+//! `message` (what is said), `presets` and `webhook` (the HTTP request), `email`. Invariants:
+//! 1. The channel and the job's log are read at each attempt, from a state at least as new as the lease.
+//! 2. Every connection passes the address guard of HTTP jobs, and secrets come from the same place.
+//! 3. An error repeats no secret, key, password or URL path, because viewers see it in `status`.
+
+mod email;
+mod message;
+mod presets;
+mod webhook;
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use message::{Message, Notification, Tone};
+use punctual_api::Api;
+use punctual_api::convert::channel::{self, MailServer, whole_secret};
+use punctual_base::ids::{ChannelId, ExecutionId, TenantId};
+use punctual_base::time::Millis;
+use punctual_base::width;
+use punctual_client::worker::http::{Delivery, HttpHandler};
+use punctual_client::worker::{Outcome, Work};
+use punctual_model::notice::{Memory, NoticeEvent, has_problem};
+use punctual_wire::{Cause, Channel, ChannelType, HttpCall, Lease, Span, Warning};
+
+/// Time limit for one request or one email.
+const TIMEOUT: Millis = Millis::secs(15);
+/// Log lines in a message, unless the channel sets a number.
+const LOG_LINES: u32 = 10;
+/// How often, and for how long each time, a delivery waits for this node's state to reach its lease.
+const CATCH_UP: (u32, Duration) = (250, Duration::from_millis(20));
+/// Shorter texts would match ordinary words of an error.
+const CONCEALED_MIN: usize = 6;
+
+/// Delivers to channels for one node.
+pub(crate) struct Sender {
+    /// Weak, because the API holds the worker that holds this.
+    pub(crate) api: Weak<Api>,
+    /// Where people reach the console, without a final slash.
+    pub(crate) console_url: String,
+}
+
+/// What the replicated state holds for one delivery.
+struct Stored {
+    channel: Channel,
+    log: String,
+    /// What the channel was last sent about the same source.
+    memory: Option<Memory>,
+    cluster_id: u64,
+}
+
+impl Sender {
+    pub(crate) async fn deliver(&self, handler: &HttpHandler, work: &Work) -> Outcome {
+        let mut delivery = handler.delivery(&work.lease().tenant);
+        let outcome = self.attempt(&mut delivery, work).await;
+        explained(outcome.unwrap_or_else(|early| early), &delivery)
+    }
+
+    async fn attempt(&self, delivery: &mut Delivery<'_>, work: &Work) -> Result<Outcome, Outcome> {
+        let lease = work.lease();
+        let notification = work.payload::<Notification>();
+        let notification =
+            notification.map_err(|why| invalid(format!("it is not a notification: {why}")))?;
+        let api = self
+            .api
+            .upgrade()
+            .ok_or_else(|| give_back("the node is stopping"))?;
+        Self::catch_up(&api, lease.fencing_token).await?;
+        let stored = Self::read(&api, lease, &notification)?;
+        let kind = ChannelType::of(&stored.channel);
+        let kind = kind.ok_or_else(|| {
+            Outcome::fail("Channel", "this node does not know the channel's type")
+        })?;
+        let channel = with_secrets(delivery, stored.channel).map_err(no_secret)?;
+        let place = (lease.tenant.as_str(), self.console_url.as_str());
+        let message = Message::new(&notification, place, stored.log);
+        let call = match kind {
+            ChannelType::Email => {
+                let id = format!("{:016x}-{}", stored.cluster_id, lease.execution_id);
+                return email::send(delivery, &channel, &message, &id).await;
+            }
+            ChannelType::PagerDuty if is_overtaken(&message, stored.memory.as_ref()) => {
+                return Ok(Outcome::success_with(
+                    &json!({"skipped": "a newer event replaced this one"}),
+                ));
+            }
+            ChannelType::PagerDuty => {
+                let incident =
+                    presets::dedup_key(stored.cluster_id, &lease.tenant, &notification.source);
+                let first = send(
+                    delivery,
+                    work,
+                    presets::pagerduty(&channel, &message, &incident),
+                )
+                .await;
+                if message.tone != Tone::Test || !matches!(first, Outcome::Success { .. }) {
+                    return Ok(first);
+                }
+                // A test leaves no open incident behind.
+                let resolved = Message {
+                    tone: Tone::Good,
+                    ..message
+                };
+                presets::pagerduty(&channel, &resolved, &incident)
+            }
+            ChannelType::Slack => presets::slack(&channel, &message),
+            ChannelType::Discord => presets::discord(&channel, &message),
+            ChannelType::Teams => presets::teams(&channel, &message),
+            ChannelType::Ntfy => presets::ntfy(&channel, &message),
+            ChannelType::Webhook => webhook::request(delivery, &channel, &message)?,
+        };
+        Ok(send(delivery, work, call).await)
+    }
+
+    /// A follower may get a lease before it has applied the entries that led to it.
+    async fn catch_up(api: &Api, token: u64) -> Result<(), Outcome> {
+        let (tries, pause) = CATCH_UP;
+        for _ in 0..tries {
+            let applied = {
+                let state = api.replica.resident();
+                let index = state.applied.position.map_or(0, |position| position.index);
+                index.saturating_add(state.cluster.index_base)
+            };
+            if applied >= token {
+                return Ok(());
+            }
+            tokio::time::sleep(pause).await;
+        }
+        Err(give_back("this node is behind the leader"))
+    }
+
+    fn read(api: &Api, lease: &Lease, notification: &Notification) -> Result<Stored, Outcome> {
+        let reader = api.replica.read();
+        let name = &notification.channel;
+        let ids = TenantId::new(&lease.tenant)
+            .ok()
+            .zip(ChannelId::new(name).ok());
+        let row = ids.and_then(|(tenant, id)| reader.channel(&tenant, &id));
+        let row = row.ok_or_else(|| invalid(format!("the channel {name} does not exist")))?;
+        let channel = channel::shown(&row.definition, true);
+        let lines = width::to_usize(channel.log_lines.unwrap_or(LOG_LINES).into());
+        let job = notification.event.execution_id.as_deref();
+        let job = job.and_then(|id| ExecutionId::new(id).ok());
+        // Anybody who may submit jobs could otherwise have any log of the tenant sent out.
+        let job =
+            job.filter(|_| lines > 0 && matches!(lease.cause, Cause::Notification | Cause::Replay));
+        let log = job.map(|id| reader.log_tail(row.tenant, &id, None, lines));
+        Ok(Stored {
+            channel,
+            // A message without its log is better than none.
+            log: log.and_then(Result::ok).unwrap_or_default(),
+            memory: row.sources.get(&notification.source).cloned(),
+            cluster_id: reader.cluster.id,
+        })
+    }
+}
+
+/// Whether the job has recovered, or failed again, since this message was created. Delivered late, the message would leave the
+/// incident in the wrong state.
+fn is_overtaken(message: &Message, memory: Option<&Memory>) -> bool {
+    let Some(memory) = memory else { return false };
+    let recovery = memory.get(&NoticeEvent::Recovered).and_then(|told| told.at);
+    match message.tone {
+        Tone::Bad => recovery.is_some() && !has_problem(memory),
+        _ => message.event == NoticeEvent::Recovered.as_str() && has_problem(memory),
+    }
+}
+
+async fn send(delivery: &mut Delivery<'_>, work: &Work, call: HttpCall) -> Outcome {
+    let timeout = Some(Span(TIMEOUT));
+    delivery.send(work, &HttpCall { timeout, ..call }).await
+}
+
+fn give_back(reason: &str) -> Outcome {
+    Outcome::Release {
+        delay: Duration::ZERO,
+        reason: reason.to_owned(),
+    }
+}
+
+fn invalid(why: String) -> Outcome {
+    Outcome::fail_for_good("Channel", why)
+}
+
+/// An operator can add the secret before the next attempt.
+fn no_secret(why: String) -> Outcome {
+    Outcome::fail("Secret", why)
+}
+
+/// Fills in the secrets that the request builder of HTTP jobs does not, and conceals what was written out.
+fn with_secrets(delivery: &mut Delivery<'_>, mut channel: Channel) -> Result<Channel, String> {
+    let url = channel
+        .url
+        .as_mut()
+        .filter(|url| whole_secret(url).is_some());
+    for text in [url, channel.key.as_mut(), channel.password.as_mut()]
+        .into_iter()
+        .flatten()
+    {
+        *text = delivery.fill(text, str::to_owned)?;
+    }
+    let after_host = channel
+        .url
+        .as_deref()
+        .and_then(|url| url.splitn(4, '/').nth(3));
+    let parts = after_host
+        .into_iter()
+        .flat_map(|rest| rest.split(['/', '?', '&', '=']));
+    let headers = channel.headers.iter().flatten();
+    let headers = headers.filter(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
+    let words = headers.filter_map(|(_, value)| value.rsplit(' ').next());
+    let credentials = [channel.key.as_deref(), channel.password.as_deref()]
+        .into_iter()
+        .flatten();
+    for text in parts.chain(words).chain(credentials) {
+        if text.len() >= CONCEALED_MIN {
+            delivery.conceal(text);
+        }
+    }
+    Ok(channel)
+}
+
+/// Adds the start of the service's response to a failure, because that usually names the cause.
+fn explained(mut outcome: Outcome, delivery: &Delivery<'_>) -> Outcome {
+    if let Outcome::Failure { error, .. } = &mut outcome {
+        let details: Value = error.details.parse().unwrap_or_default();
+        let response = details["output"].as_str().unwrap_or_default();
+        let words = response.split_whitespace().collect::<Vec<_>>().join(" ");
+        let mut text = delivery.hide(error.message.as_deref().unwrap_or_default());
+        if !words.is_empty() {
+            text = format!("{text}: {}", message::head(&words, 200));
+        }
+        error.message = Some(text);
+    }
+    outcome
+}
+
+/// Why this node could not deliver to a channel. Nothing is sent and no name is resolved.
+pub(crate) fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> Vec<Warning> {
+    let warning = |code: &str, why: &str| Warning {
+        code: code.to_owned(),
+        detail: format!("cannot be delivered: {why}"),
+    };
+    let mut delivery = handler.delivery(tenant);
+    let template = channel.body.as_ref().map_or("", |body| body.text());
+    let filled = delivery.fill(template, str::to_owned);
+    let channel = match filled.and_then(|_| with_secrets(&mut delivery, channel.clone())) {
+        Ok(channel) => channel,
+        Err(why) => return vec![warning("secret_missing", &why)],
+    };
+    if ChannelType::of(&channel) == Some(ChannelType::Email) {
+        let server = MailServer::parse(channel.url.as_deref().unwrap_or_default());
+        let server = server.map_err(|why| format!("url {why}"));
+        let checked = server.and_then(|server| delivery.check_host(&server.host));
+        return Vec::from_iter(checked.err().map(|why| warning("undeliverable", &why)));
+    }
+    let call = HttpCall {
+        url: Some(presets::url(&channel)),
+        headers: channel.headers,
+        sign: channel.sign,
+        ..HttpCall::default()
+    };
+    handler.check(tenant, &call)
+}

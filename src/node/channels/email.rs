@@ -1,0 +1,124 @@
+//! Sends a message as a plain-text email over SMTP.
+//!
+//! Invariants: the connection goes to an address that the guard has checked, and the certificate is checked against the host's
+//! name. With STARTTLS, nothing is sent unless the upgrade succeeds. A password is never sent unencrypted.
+
+use std::net::SocketAddr;
+
+use lettre::message::Mailbox;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::transport::smtp::Error;
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
+use serde_json::json;
+
+use super::message::Message;
+use super::{TIMEOUT, invalid};
+use punctual_api::convert::channel::{Encryption, MailServer};
+use punctual_client::worker::Outcome;
+use punctual_client::worker::http::Delivery;
+use punctual_wire::Channel;
+
+/// Bytes of the log in an email.
+const LOG_MAX: usize = 16 << 10;
+
+/// `id` is the same in every attempt, so that mail clients can drop a duplicate.
+pub(super) async fn send(
+    delivery: &Delivery<'_>,
+    channel: &Channel,
+    message: &Message,
+    id: &str,
+) -> Result<Outcome, Outcome> {
+    let server = MailServer::parse(channel.url.as_deref().unwrap_or_default());
+    let server = server.map_err(|why| invalid(format!("url {why}")))?;
+    let login = channel.username.clone().zip(channel.password.clone());
+    if login.is_some() && server.encryption == Encryption::None {
+        return Err(invalid(
+            "the password would be sent unencrypted; use smtp:// or smtps:// in the URL".to_owned(),
+        ));
+    }
+    let credentials = login.map(Credentials::from);
+    let email = compose(channel, message, id).map_err(invalid)?;
+    let sending = async {
+        let (addresses, _slot) = delivery.resolve(&server.host, server.port).await?;
+        let sent = transmit(&server, &addresses, credentials.as_ref(), &email).await;
+        sent.map_err(|error| failure(&error))
+    };
+    let limit = TIMEOUT.to_duration();
+    let late = |_| {
+        Outcome::fail(
+            "Timeout",
+            format!("the mail server did not respond within {limit:?}"),
+        )
+    };
+    let response = tokio::time::timeout(limit, sending).await.map_err(late)??;
+    Ok(Outcome::success_with(
+        &json!({"output": delivery.hide(&response)}),
+    ))
+}
+
+fn compose(channel: &Channel, message: &Message, id: &str) -> Result<lettre::Message, String> {
+    let mailbox = |text: &str| {
+        text.parse::<Mailbox>()
+            .map_err(|why| format!("an address is invalid: {why}"))
+    };
+    let from = mailbox(channel.from.as_deref().unwrap_or_default())?;
+    // RFC 3834: this keeps out-of-office replies away.
+    let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
+    let mut builder = lettre::Message::builder()
+        .message_id(Some(format!("<{id}@punctual>")))
+        .from(from)
+        .subject(format!("[Punctual] {}", message.title))
+        .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
+        .header(ContentType::TEXT_PLAIN);
+    for to in channel.to.iter().flatten() {
+        builder = builder.to(mailbox(to)?);
+    }
+    let body = format!(
+        "{}\n\nOpen in Punctual: {}\n",
+        message.plain(LOG_MAX),
+        message.link
+    );
+    builder
+        .body(body)
+        .map_err(|why| format!("the email cannot be composed: {why}"))
+}
+
+/// Returns the server's last response.
+async fn transmit(
+    server: &MailServer,
+    addresses: &[SocketAddr],
+    credentials: Option<&Credentials>,
+    email: &lettre::Message,
+) -> Result<String, Error> {
+    let tls = || TlsParameters::new(server.host.trim_matches(['[', ']']).to_owned());
+    let from_start = (server.encryption == Encryption::Tls)
+        .then(tls)
+        .transpose()?;
+    // A third of the time for each address leaves time for the next one.
+    let (hello, patience) = (ClientId::default(), Some(TIMEOUT.to_duration() / 3));
+    let mut connection =
+        AsyncSmtpConnection::connect_tokio1(addresses, patience, &hello, from_start, None).await?;
+    if server.encryption == Encryption::StartTls {
+        connection.starttls(tls()?, &hello).await?;
+    }
+    if let Some(credentials) = credentials {
+        connection.auth(DEFAULT_MECHANISMS, credentials).await?;
+    }
+    let response = connection
+        .send(email.envelope(), &email.formatted())
+        .await?;
+    // The server has accepted the message, so a failed goodbye must not cause a retry.
+    let _delivered_anyway =
+        tokio::time::timeout(TIMEOUT.to_duration() / 15, connection.quit()).await;
+    Ok(response.first_line().unwrap_or_default().to_owned())
+}
+
+fn failure(error: &Error) -> Outcome {
+    let text = format!("mail server: {error}");
+    match error.is_permanent() {
+        true => Outcome::fail_for_good("Smtp", text),
+        false => Outcome::fail("Smtp", text),
+    }
+}

@@ -1,0 +1,183 @@
+//! What a notification says, independent of the service that shows it.
+//!
+//! Invariant: every text of a [`Message`] is plain and unescaped, and has no control characters but line breaks and tabs. All
+//! of it but `link` may come from a job, so each preset escapes all of it.
+
+use serde::Deserialize;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// The payload of a delivery, as `state::notices::channels` writes it.
+#[derive(Debug, Deserialize)]
+pub(super) struct Notification {
+    pub(super) channel: String,
+    /// `schedule/NAME`, `kind/NAME`, `brake/SCOPE` or `test`.
+    pub(super) source: String,
+    pub(super) event: Event,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Event {
+    event: String,
+    /// A sentence with `&`, `<` and `>` escaped.
+    text: String,
+    at: String,
+    schedule_id: Option<String>,
+    pub(super) execution_id: Option<String>,
+    attempts: Option<u32>,
+    reason: Option<String>,
+    error: Option<String>,
+    left_out: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tone {
+    Bad,
+    Good,
+    Test,
+}
+
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) event: String,
+    pub(super) tone: Tone,
+    pub(super) tenant: String,
+    /// The schedule, or the kind of a one-off job.
+    pub(super) name: String,
+    /// One line, such as `billing/invoices failed`.
+    pub(super) title: String,
+    /// One line of details.
+    pub(super) text: String,
+    pub(super) execution_id: String,
+    pub(super) error: String,
+    pub(super) log: String,
+    /// The page of the console that shows more.
+    pub(super) link: String,
+    /// RFC 3339.
+    pub(super) at: String,
+}
+
+impl Message {
+    pub(super) fn new(
+        notification: &Notification,
+        (tenant, console): (&str, &str),
+        log: String,
+    ) -> Self {
+        let event = &notification.event;
+        let (group, name) = notification.source.split_once('/').unwrap_or_default();
+        let (tone, happened) = match event.event.as_str() {
+            "test" => (Tone::Test, ""),
+            "succeeded" => (Tone::Good, "succeeded"),
+            "recovered" => (Tone::Good, "recovered"),
+            "brake_released" => (Tone::Good, "was released"),
+            "brake_engaged" => (Tone::Bad, "has engaged"),
+            "skipped" => (Tone::Bad, "skipped runs"),
+            "paused_itself" => (Tone::Bad, "paused itself"),
+            "not_succeeded" => (Tone::Bad, "has not succeeded in time"),
+            "running_longer_than" => (Tone::Bad, "is running too long"),
+            _ => (Tone::Bad, "failed"),
+        };
+        let title = match (tone, group, tenant) {
+            (Tone::Test, ..) => format!("Test of the channel {}", notification.channel),
+            (_, "brake", _) => format!("The circuit breaker of {name} {happened}"),
+            (.., "default") => format!("{name} {happened}"),
+            _ => format!("{tenant}/{name} {happened}"),
+        };
+        let page = match (&event.execution_id, &event.schedule_id) {
+            (Some(id), _) => format!("/t/{tenant}/executions/{}", encoded(id)),
+            (None, Some(id)) => format!("/t/{tenant}/schedules/{}", encoded(id)),
+            _ if tone == Tone::Test => format!("/t/{tenant}/channels"),
+            _ => "/".to_owned(),
+        };
+        Self {
+            event: line(&event.event),
+            tone,
+            tenant: tenant.to_owned(),
+            name: line(name),
+            title: line(&title),
+            text: line(&details(event, tone)),
+            execution_id: line(event.execution_id.as_deref().unwrap_or_default()),
+            error: line(event.error.as_deref().unwrap_or_default()),
+            log,
+            link: format!("{console}{page}"),
+            at: line(&event.at),
+        }
+    }
+
+    /// Everything but the title and the link as plain text, with at most `log_max` bytes of the log.
+    pub(super) fn plain(&self, log_max: usize) -> String {
+        let mut text = self.text.clone();
+        if !self.error.is_empty() {
+            text += &format!("\n\nError: {}", self.error);
+        }
+        if !self.log.is_empty() {
+            text += &format!("\n\nLast log lines:\n{}", tail(&self.log, log_max));
+        }
+        text
+    }
+}
+
+fn details(event: &Event, tone: Tone) -> String {
+    if tone == Tone::Test {
+        return "Punctual can deliver notifications to this channel.".to_owned();
+    }
+    let (Some(id), Some(attempts), Some(_)) = (&event.execution_id, event.attempts, &event.error)
+    else {
+        let text = event.text.replace("&lt;", "<").replace("&gt;", ">");
+        return format!("{}.", text.replace("&amp;", "&"));
+    };
+    let plural = if attempts == 1 { "" } else { "s" };
+    let reason = event
+        .reason
+        .as_deref()
+        .unwrap_or_default()
+        .replace('_', " ");
+    let more = match event.left_out {
+        0 => String::new(),
+        count => format!(" {count} more failed since the last notification."),
+    };
+    format!("Execution {id} failed after {attempts} attempt{plural} ({reason}).{more}")
+}
+
+/// One line of at most 1,000 bytes, without the characters that end a header or reverse the direction of text.
+fn line(text: &str) -> String {
+    let is_unsafe =
+        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    head(&text.replace(is_unsafe, " "), 1_000)
+}
+
+pub(super) fn encoded(text: &str) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+const CUT: &str = "…";
+
+/// The start of `text`, in at most `max` bytes.
+pub(super) fn head(text: &str, max: usize) -> String {
+    if text.len() <= max {
+        return text.to_owned();
+    }
+    let (kept, _) = text.split_at(text.floor_char_boundary(max.saturating_sub(CUT.len())));
+    format!("{kept}{CUT}")
+}
+
+/// The end of `text`, in at most `max` bytes.
+pub(super) fn tail(text: &str, max: usize) -> String {
+    tail_escaped(text, max, String::from)
+}
+
+/// The end of `text` with each character escaped, in at most `max` bytes. An escape is never cut in two.
+pub(super) fn tail_escaped(text: &str, max: usize, escape: impl Fn(char) -> String) -> String {
+    let (mut pieces, mut size) = (Vec::new(), CUT.len());
+    for piece in text.chars().rev().map(escape) {
+        size += piece.len();
+        if size > max {
+            pieces.push(CUT.to_owned());
+            break;
+        }
+        pieces.push(piece);
+    }
+    pieces.into_iter().rev().collect()
+}

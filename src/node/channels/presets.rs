@@ -1,0 +1,235 @@
+//! The requests that Slack, Discord, Microsoft Teams, PagerDuty and ntfy expect.
+//!
+//! Sizes are counted in bytes, which is never less than the characters that the services count.
+//! `tests/channels/services.py` has each service's schema and limits.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::message::{Message, Tone, head, tail, tail_escaped};
+use punctual_wire::{Channel, HttpCall, Json};
+
+const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
+const OPEN: &str = "Open in Punctual";
+
+/// Only PagerDuty has a default.
+pub(super) fn url(channel: &Channel) -> String {
+    channel.url.as_deref().unwrap_or(PAGERDUTY).to_owned()
+}
+
+pub(super) fn post(channel: &Channel, body: &Value) -> HttpCall {
+    HttpCall {
+        url: Some(url(channel)),
+        body: Json::from_value(body).ok(),
+        ..HttpCall::default()
+    }
+}
+
+/// A zero-width space after each backtick keeps it from closing a code block.
+fn in_code(c: char) -> String {
+    match c {
+        '`' => "`\u{200b}".to_owned(),
+        c => c.to_string(),
+    }
+}
+
+/// Slack makes mentions and links of `<…>`, even inside a code block.
+fn for_slack(c: char) -> String {
+    match c {
+        '&' => "&amp;".to_owned(),
+        '<' => "&lt;".to_owned(),
+        '>' => "&gt;".to_owned(),
+        c => in_code(c),
+    }
+}
+
+/// An incoming webhook with Block Kit. A header has at most 150 characters, and a section 3,000.
+pub(super) fn slack(channel: &Channel, message: &Message) -> HttpCall {
+    let escaped = |text: &str, max| tail_escaped(text, max, for_slack);
+    let plain = |text: String| json!({"type": "plain_text", "text": text, "emoji": false});
+    // `verbatim` turns off the automatic links for URLs, @names and #channels.
+    let markup = |text: String| json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}});
+    let mut blocks = vec![
+        json!({"type": "header", "text": plain(escaped(&message.title, 150))}),
+        json!({"type": "section", "text": plain(escaped(&message.text, 3_000))}),
+    ];
+    for (heading, text) in [("Error", &message.error), ("Last log lines", &message.log)] {
+        if !text.is_empty() {
+            blocks.push(markup(format!(
+                "*{heading}*\n```\n{}\n```",
+                escaped(text, 2_900)
+            )));
+        }
+    }
+    blocks.push(markup(format!(
+        "<{}|{OPEN}>",
+        escaped(&message.link, 2_900)
+    )));
+    let body = json!({
+        "text": escaped(&message.title, 3_000),
+        "mrkdwn": false,
+        "blocks": blocks,
+        "unfurl_links": false,
+        "unfurl_media": false,
+    });
+    post(channel, &body)
+}
+
+/// Backslashes turn off Markdown. Escaping the colon also turns off automatic links.
+fn for_discord(c: char) -> String {
+    match "\\*_~`|<>[]()#:@".contains(c) {
+        true => format!("\\{c}"),
+        false => c.to_string(),
+    }
+}
+
+/// A webhook with one embed. A title has at most 256 characters, and a description 4,096.
+pub(super) fn discord(channel: &Channel, message: &Message) -> HttpCall {
+    let mut description = tail_escaped(&message.text, 700, for_discord);
+    for (heading, text, max) in [
+        ("Error", &message.error, 1_010),
+        ("Last log lines", &message.log, 1_700),
+    ] {
+        if !text.is_empty() {
+            description += &format!(
+                "\n**{heading}**\n```\n{}\n```",
+                tail_escaped(text, max, in_code)
+            );
+        }
+    }
+    // The field `url` would reject the whole message for a host name without a dot.
+    description += &format!("\n[{OPEN}]({})", head(&message.link, 600));
+    let color = match message.tone {
+        Tone::Bad => 0x00d9_2d20,
+        Tone::Good => 0x0012_b76a,
+        Tone::Test => 0x002e_90fa,
+    };
+    let title = tail_escaped(&message.title, 256, for_discord);
+    let body = json!({
+        "embeds": [{"title": title, "description": description, "color": color}],
+        "allowed_mentions": {"parse": []},
+    });
+    // Without `wait`, Discord reports success for a message that it did not save.
+    let url = match url(channel) {
+        url if url.contains("wait=") => url,
+        url if url.contains('?') => url + "&wait=true",
+        url => url + "?wait=true",
+    };
+    HttpCall {
+        url: Some(url),
+        ..post(channel, &body)
+    }
+}
+
+/// An Adaptive Card, the only format that Workflows posts, of at most 28 KB. A `TextRun` is never read as Markdown.
+pub(super) fn teams(channel: &Channel, message: &Message) -> HttpCall {
+    let block = |run: Value, spacing: &str| json!({"type": "RichTextBlock", "spacing": spacing, "inlines": [run]});
+    let color = match message.tone {
+        Tone::Bad => "attention",
+        Tone::Good => "good",
+        Tone::Test => "default",
+    };
+    let title = json!({"type": "TextRun", "text": message.title, "weight": "bolder", "size": "medium", "color": color});
+    let text = json!({"type": "TextRun", "text": message.text});
+    let mut body = vec![block(title, "none"), block(text, "default")];
+    for (heading, text) in [
+        ("Error", message.error.clone()),
+        ("Last log lines", tail(&message.log, 3_000)),
+    ] {
+        if !text.is_empty() {
+            body.push(block(
+                json!({"type": "TextRun", "text": heading, "weight": "bolder"}),
+                "default",
+            ));
+        }
+        for line in text.lines().filter(|line| !line.is_empty()) {
+            body.push(block(
+                json!({"type": "TextRun", "text": line, "fontType": "monospace"}),
+                "none",
+            ));
+        }
+    }
+    let card = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.2",
+        "body": body,
+        "actions": [{"type": "Action.OpenUrl", "title": OPEN, "url": message.link}],
+    });
+    let attachment = json!({"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card});
+    post(
+        channel,
+        &json!({"type": "message", "attachments": [attachment]}),
+    )
+}
+
+/// The same for all events of one source, so that a recovery resolves the incident. Names could exceed its 255 characters.
+pub(super) fn dedup_key(cluster_id: u64, tenant: &str, source: &str) -> String {
+    let hash = Sha256::digest(format!("{cluster_id}/{tenant}/{source}"));
+    let digits = hash.iter().take(16).map(|byte| format!("{byte:02x}"));
+    format!("punctual-{}", digits.collect::<String>())
+}
+
+/// The Events API v2. A summary has at most 1,024 characters.
+pub(super) fn pagerduty(channel: &Channel, message: &Message, dedup_key: &str) -> HttpCall {
+    if message.tone == Tone::Good {
+        let body =
+            json!({"routing_key": channel.key, "dedup_key": dedup_key, "event_action": "resolve"});
+        return post(channel, &body);
+    }
+    let summary = match message.error.as_str() {
+        "" => message.title.clone(),
+        error => format!("{}: {error}", message.title),
+    };
+    // Later events join the open alert without raising its severity, so every problem counts as an error.
+    let severity = if message.tone == Tone::Test {
+        "info"
+    } else {
+        "error"
+    };
+    let body = json!({
+        "routing_key": channel.key,
+        "dedup_key": dedup_key,
+        "event_action": "trigger",
+        "payload": {
+            "summary": head(&summary, 1_024),
+            "source": "punctual",
+            "severity": severity,
+            "component": message.name,
+            "group": message.tenant,
+            "class": message.event,
+            "custom_details": {"details": message.text, "error": message.error, "log": message.log},
+        },
+        "links": [{"href": message.link, "text": OPEN}],
+    });
+    post(channel, &body)
+}
+
+/// Plain text to a topic. Above 4,096 bytes, ntfy would turn it into an attachment.
+pub(super) fn ntfy(channel: &Channel, message: &Message) -> HttpCall {
+    let (priority, tag) = match message.tone {
+        Tone::Bad => ("high", "rotating_light"),
+        Tone::Good => ("default", "white_check_mark"),
+        Tone::Test => ("default", "bell"),
+    };
+    // In a header, `${…}` would read a secret and `=?…?=` would be decoded.
+    let is_unsafe = |c: char| !c.is_ascii() || matches!(c, '$' | '=');
+    let mut headers = BTreeMap::from([
+        ("title".to_owned(), message.title.replace(is_unsafe, "_")),
+        ("priority".to_owned(), priority.to_owned()),
+        ("tags".to_owned(), tag.to_owned()),
+        ("click".to_owned(), message.link.clone()),
+    ]);
+    headers.extend(
+        channel
+            .key
+            .as_ref()
+            .map(|key| ("authorization".to_owned(), format!("Bearer {key}"))),
+    );
+    HttpCall {
+        headers: Some(headers),
+        ..post(channel, &message.plain(2_000).into())
+    }
+}

@@ -1,0 +1,131 @@
+//! The request of a `webhook` channel: the message's fields as JSON, or a template filled with them.
+//!
+//! Invariant: a value is inserted once and encoded for its place. It cannot add a field, a placeholder or a secret.
+
+use serde_json::{Value, json};
+
+use super::message::{Message, encoded};
+use super::{invalid, no_secret, presets};
+use punctual_api::convert::channel::next_placeholder;
+use punctual_client::worker::Outcome;
+use punctual_client::worker::http::Delivery;
+use punctual_wire::{Channel, HttpCall};
+
+/// Largest body after filling, in bytes.
+const FILLED_MAX: usize = 1 << 20;
+
+pub(super) fn request(
+    delivery: &mut Delivery<'_>,
+    channel: &Channel,
+    message: &Message,
+) -> Result<HttpCall, Outcome> {
+    let fields = json!({
+        "title": message.title,
+        "text": message.text,
+        "event": message.event,
+        "name": message.name,
+        "tenant": message.tenant,
+        "execution_id": message.execution_id,
+        "error": message.error,
+        "log": message.log,
+        "link": message.link,
+        "at": message.at,
+    });
+    let body = match &channel.body {
+        None => fields,
+        Some(template) => {
+            let mut body: Value = template
+                .parse()
+                .map_err(|why| invalid(format!("body: {why}")))?;
+            let mut filler = Filler {
+                delivery,
+                fields: &fields,
+                encode: encoding(channel, &body),
+                size: 0,
+            };
+            filler.value(&mut body)?;
+            body
+        }
+    };
+    Ok(HttpCall {
+        headers: channel.headers.clone(),
+        sign: channel.sign.clone(),
+        ..presets::post(channel, &body)
+    })
+}
+
+/// A template that is one string is the body itself, so its values are encoded for the content type.
+fn encoding(channel: &Channel, template: &Value) -> fn(&str) -> String {
+    let mut headers = channel.headers.iter().flatten();
+    let found = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+    let media_type = found
+        .filter(|_| template.is_string())
+        .map(|(_, value)| value.to_ascii_lowercase());
+    match media_type.unwrap_or_default() {
+        name if name.contains("x-www-form-urlencoded") => encoded,
+        name if name.contains("json") => in_json,
+        name if name.contains("xml") || name.contains("html") => in_xml,
+        _ => str::to_owned,
+    }
+}
+
+fn in_json(text: &str) -> String {
+    let quoted = Value::from(text).to_string();
+    quoted
+        .get(1..quoted.len() - 1)
+        .unwrap_or_default()
+        .to_owned()
+}
+
+fn in_xml(text: &str) -> String {
+    let escape = |c: char| match c {
+        '&' | '<' | '>' | '"' | '\'' => format!("&#{};", u32::from(c)),
+        c => c.to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+struct Filler<'a, 'd> {
+    delivery: &'a mut Delivery<'d>,
+    fields: &'a Value,
+    encode: fn(&str) -> String,
+    /// Bytes inserted so far.
+    size: usize,
+}
+
+impl Filler<'_, '_> {
+    fn value(&mut self, value: &mut Value) -> Result<(), Outcome> {
+        match value {
+            Value::String(text) => *text = self.text(text)?,
+            Value::Array(items) => items.iter_mut().try_for_each(|item| self.value(item))?,
+            Value::Object(fields) => fields
+                .values_mut()
+                .try_for_each(|field| self.value(field))?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn text(&mut self, mut template: &str) -> Result<String, Outcome> {
+        let mut filled = String::new();
+        loop {
+            let (literal, name, rest) = next_placeholder(template).unwrap_or((template, "", ""));
+            let literal = self
+                .delivery
+                .fill(literal, self.encode)
+                .map_err(no_secret)?;
+            let value = (self.encode)(self.fields[name].as_str().unwrap_or_default());
+            self.size += literal.len() + value.len();
+            if self.size > FILLED_MAX {
+                return Err(invalid(
+                    "the body is larger than 1 MiB; use fewer placeholders or log lines".to_owned(),
+                ));
+            }
+            filled.extend([literal, value]);
+            if rest.is_empty() {
+                return Ok(filled);
+            }
+            template = rest;
+        }
+    }
+}

@@ -1,0 +1,274 @@
+"""Channels, used through the command line of a real node. Run with scripts/check-channels."""
+
+import contextlib
+import json
+import logging
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+import urllib.request
+from pathlib import Path
+from urllib.parse import parse_qs
+
+import services
+
+BINARY = os.environ["PUNCTUAL_BIN"]
+CONSOLE = "https://jobs.example.com"
+PATIENCE = 120
+HOSTILE = '<!channel> @everyone ``` [pay](http://evil.example) <http://evil.example|pay> "${mail}" {{link}} &é\rBcc: x@evil.example'
+# Far more output than any service takes, made of the characters that grow most when they are escaped.
+FAILING_JOB = f"""
+import sys
+print("first line")
+for _ in range(150):
+    print('<`"😀' * 40)
+print("last line", flush=True)
+sys.exit({HOSTILE!r}.replace("\\r", " "))
+"""
+
+
+def until(what, condition):
+    deadline = time.monotonic() + PATIENCE
+    while not (found := condition()):
+        assert time.monotonic() < deadline, f"still waiting for {what}; rejected requests: {web.rejected}"
+        time.sleep(0.05)
+    return found
+
+
+class Node:
+    def __init__(self, name, private_networks):
+        port, config = services.free_port(), root / f"{name}.toml"
+        self.url = f"http://127.0.0.1:{port}"
+        # The list of hosts keeps every test away from the real services.
+        config.write_text(
+            f'listen = "127.0.0.1:{port}"\ndata_dir = "{root / name}"\nconsole_url = "{CONSOLE}"\n'
+            f"dev = {json.dumps(private_networks)}\n"
+            f'[http_calls]\nallow = ["127.0.0.1", "localhost"]\nsecrets = "{root / "secrets"}"\n'
+        )
+        self.environment = {"SSL_CERT_FILE": str(root / "ca.pem"), "PUNCTUAL_SERVER": self.url, "PATH": os.environ["PATH"]}
+        self.start(["serve", "--config", config])
+        until("the node", lambda: self.run("tenant list --timeout 1s", code=None).returncode == 0)
+
+    def start(self, words):
+        log = stack.enter_context((root / "output.log").open("a"))
+        process = stack.enter_context(subprocess.Popen([BINARY, *words], env=self.environment, stdout=log, stderr=log))
+        stack.callback(process.kill)
+
+    def run(self, command, *more, code=0):
+        words = [BINARY, *shlex.split(command), *more]
+        done = subprocess.run(words, env=self.environment, capture_output=True, text=True, timeout=PATIENCE)
+        assert code in (None, done.returncode), f"{command}: {done.returncode}\n{done.stdout}{done.stderr}"
+        return done
+
+    def post(self, path, body):
+        request = urllib.request.Request(self.url + path, json.dumps(body).encode(), {"content-type": "application/json"})
+        with urllib.request.urlopen(request) as response:
+            return json.load(response)
+
+    def claim(self, queue):
+        body = {"worker_id": "w", "queues": [queue], "wait_ms": 60_000, "lease_ms": 600_000}
+        lease = self.post("/v1/leases:claim", body)["leases"][0]
+        return {name: lease[name] for name in ("execution_id", "attempt", "fencing_token")}
+
+    def finish(self, lease, error=None):
+        report = lease | ({"error": {"type": "Oops", "message": error}, "retryable": False} if error else {})
+        self.post("/v1/leases:fail" if error else "/v1/leases:complete", {"worker_id": "w", "leases": [report]})
+
+
+def setUpModule():
+    global stack, root, web, starttls, smtps, relay, node
+    logging.getLogger("mail.log").disabled = True
+    stack = contextlib.ExitStack()
+    unittest.addModuleCleanup(stack.close)
+    root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    web, tls = stack.enter_context(services.Web()), services.certificates(root)
+    starttls = services.Mail(tls_context=tls, require_starttls=True, auth_required=True)
+    smtps, relay = services.Mail(ssl_context=tls), services.Mail()
+    for server in (starttls, smtps, relay):
+        stack.callback(server.controller.stop)
+    (root / "secrets").mkdir()
+    secrets = {"mail": services.MAIL_LOGIN[1].decode(), "pd": services.ROUTING_KEY, "slack": f"{web.url}/slack/from-secret"}
+    for name, value in secrets.items():
+        (root / "secrets" / name).write_text(f"{value}\r\n")
+    node = Node("node", private_networks=True)
+
+
+def put_all(path):
+    """A channel of each type. Returns their names, which are the types with `path` behind them."""
+    mail = f"--from punctual@example.com --to {path}@example.com --username punctual --password '${{mail}}'"
+    flags = {name: f"--url {web.url}/{name}/{path}" for name in ("slack", "discord", "teams", "pagerduty", "ntfy", "webhook")}
+    flags["pagerduty"] += " --key '${pd}'"
+    flags["ntfy"] += f" --key {services.NTFY_TOKEN}"
+    flags["email"] = f"--url smtp://localhost:{starttls.port} {mail}"
+    for name, given in flags.items():
+        assert node.run(f"channel put {name}-{path} --type {name} --log-lines 100 {given}").stderr == ""
+    return [f"{name}-{path}" for name in flags]
+
+
+def subscribe_all(path):
+    """Names the channels in the queue `path` and in the schedule `path`, because each takes at most five."""
+    names = put_all(path)
+    node.run(f"queue put {path}")
+    node.run(f"queue notify {path}", *(f"--channel={name}" for name in names[:4]))
+    channels = (f"--notify-channel={name}" for name in names[3:])
+    node.run(f"schedule put {path} --cron '0 0 1 1 *' --queue {path} --max-attempts 1", *channels)
+    node.run(f"schedule trigger {path}")
+
+
+def received(path, count=1):
+    """What each service got, once all have `count` messages."""
+
+    def found():
+        web_services = ("slack", "discord", "teams", "pagerduty", "ntfy", "webhook")
+        got = {name: web.at(f"/{name}/{path}") for name in web_services} | {"email": starttls.to(f"{path}@example.com")}
+        return all(len(messages) >= count for messages in got.values()) and got
+
+    return {name: messages[count - 1] for name, messages in until(f"messages about {path}", found).items()}
+
+
+class Messages(unittest.TestCase):
+    def test_every_type_delivers_a_test_message(self):
+        for name in put_all("test"):
+            self.assertIn("delivered", node.run(f"channel test {name}").stdout)
+        trigger, resolve = (request.json() for request in web.at("/pagerduty/test"))
+        self.assertEqual((resolve["event_action"], resolve["dedup_key"]), ("resolve", trigger["dedup_key"]))
+
+    def test_a_message_has_name_error_log_and_link_within_every_size_limit(self):
+        subscribe_all("nightly")
+        node.start(["worker", "--queue", "nightly", "--", sys.executable, "-X", "utf8", "-c", FAILING_JOB])
+        for name, message in received("nightly").items():
+            whole = message["subject"] + message.get_content() if name == "email" else f"{message.headers}{message.body.decode()}"
+            for part in ("nightly failed", "exit status 1", "last line", f"{CONSOLE}/t/default/executions/"):
+                self.assertIn(part, whole, name)
+            self.assertNotIn("first line", whole, name)
+
+    def test_an_error_cannot_mention_link_inject_a_header_or_read_a_secret(self):
+        subscribe_all("hostile")
+        node.finish(node.claim("hostile"), HOSTILE)
+        got = received("hostile")
+        blocks = [block["text"] for block in got["slack"].json()["blocks"]]
+        self.assertTrue(all(block["type"] == "plain_text" or block["verbatim"] for block in blocks))
+        markup = "".join(block["text"] for block in blocks)
+        self.assertEqual(re.findall(r"<([^|>]{,24})", markup), [CONSOLE])
+        self.assertEqual(markup.count("```"), 2)
+        discord = got["discord"].json()
+        self.assertEqual(discord["allowed_mentions"], {"parse": []})
+        before, _, after = discord["embeds"][0]["description"].split("```")
+        self.assertNotIn("evil", before + after)
+        self.assertEqual((got["email"]["subject"], got["email"]["bcc"]), ("[Punctual] hostile failed", None))
+        self.assertEqual(got["webhook"].json()["error"], HOSTILE.replace("\r", " "))
+        for name, message in got.items():
+            self.assertIn("${mail}", message.get_content() if name == "email" else message.body.decode(), name)
+
+    def test_a_recovery_resolves_the_incident_that_the_failure_opened(self):
+        subscribe_all("flaky")
+        node.finish(node.claim("flaky"), "no route to db")
+        trigger = received("flaky")["pagerduty"].json()
+        self.assertEqual(trigger["payload"]["summary"], "flaky failed: no route to db")
+        node.run("schedule trigger flaky")
+        node.finish(node.claim("flaky"))
+        got = received("flaky", 2)
+        self.assertEqual([got["pagerduty"].json()[key] for key in ("event_action", "dedup_key")], ["resolve", trigger["dedup_key"]])
+        self.assertEqual(got["email"]["subject"], "[Punctual] flaky recovered")
+
+    def test_a_tenant_hears_of_a_job_that_runs_long_even_without_a_renewal(self):
+        node.run("tenant put acme")
+        node.run(f"channel put ops --tenant acme --type webhook --url {web.url}/webhook/slow")
+        node.run("tenant notify acme --channel ops --on running_longer_than:1s")
+        node.run("execution submit --tenant acme --kind export --queue slow")
+        node.claim("slow")
+        message = until("the message", lambda: web.at("/webhook/slow"))[0].json()
+        self.assertEqual((message["event"], message["title"]), ("running_longer_than", "acme/export is running too long"))
+
+    def test_a_template_encodes_values_and_secrets_for_their_place(self):
+        put = f"--type webhook --url {web.url}/webhook/template"
+        node.run(f"channel put json {put}-json --body", '{"key": "${pd}", "lines": ["{{ title }}: {{error}}"], "n": null}')
+        form = "--header 'content-type: application/x-www-form-urlencoded' --body 'key=${pd}&error={{error}}'"
+        node.run(f"channel put form {put}-form {form}")
+        node.run("execution submit --kind mail --queue template --notify-channel json --notify-channel form")
+        node.finish(node.claim("template"), HOSTILE)
+        error = HOSTILE.replace("\r", " ")
+        body = until("JSON", lambda: web.at("/webhook/template-json"))[0].json()
+        self.assertEqual(body, {"key": services.ROUTING_KEY, "lines": [f"mail failed: {error}"], "n": None})
+        body = until("the form", lambda: web.at("/webhook/template-form"))[0].body.decode()
+        self.assertEqual(parse_qs(body), {"key": [services.ROUTING_KEY], "error": [error]})
+        self.assertIn("inside a string", node.run(f"channel put json {put} --body", '{"a": {{error}}}', code=2).stderr)
+
+
+class Delivery(unittest.TestCase):
+    def mail(self, url, flags="", code=0, through=None):
+        through = through or node
+        through.run(f"channel put mail --type email --url {url} --from a@example.com --to b@example.com {flags}")
+        return through.run("channel test mail", code=code).stdout
+
+    def test_email_is_encrypted_unless_the_url_says_otherwise(self):
+        self.mail(f"smtps://localhost:{smtps.port}")
+        self.assertIn("certificate", self.mail(f"smtps://127.0.0.1:{smtps.port}", code=6))
+        self.assertIn("STARTTLS", self.mail(f"smtp://localhost:{relay.port}", code=6))
+        self.assertEqual((len(smtps.received), relay.received), (1, []))
+        self.assertIn("535", self.mail(f"smtp://localhost:{starttls.port}", "--username punctual --password wrong", code=6))
+        self.mail(f"smtp+insecure://127.0.0.1:{relay.port}")
+        self.assertEqual(relay.to("b@example.com")[0]["auto-submitted"], "auto-generated")
+
+    def test_the_address_guard_covers_email_and_urls_in_secrets(self):
+        guarded = Node("guarded", private_networks=False)
+        for host in ("localhost", "127.0.0.1"):
+            self.assertIn("private network", self.mail(f"smtps://{host}:{smtps.port}", code=6, through=guarded))
+        self.assertIn("private network", guarded.run("channel put chat --type slack --url '${slack}'").stderr)
+        guarded.run("channel test chat", code=6)
+        self.assertEqual(web.at("/slack/from-secret"), [])
+        node.run("channel put chat --type slack --url '${slack}'")
+        node.run("channel test chat")
+        self.assertEqual(len(web.at("/slack/from-secret")), 1)
+        self.assertIn("secret absent", node.run("channel put chat --type slack --url '${absent}'").stderr)
+
+    def test_a_failing_channel_shows_in_status_and_the_console_until_it_is_fixed(self):
+        def page(path, form=None):
+            with urllib.request.urlopen(urllib.request.Request(node.url + path, form, {"origin": node.url})) as response:
+                return response.read().decode()
+
+        button = "/do/testChannel?tenant=default&channel=old&back=/t/default/channels"
+        node.run(f"channel put old --type slack --url {web.url}/gone/T0/XXXXsecretXXXX")
+        self.assertIn("no_service", page(button, b""))
+        for shown in (node.run("status").stdout, node.run("channel list").stdout, page("/t/default/channels"), page("/")):
+            self.assertIn("no_service", shown)
+            self.assertNotIn("XXXXsecretXXXX", shown)
+        self.assertIn("punctual channel get old", node.run("status").stdout)
+        node.run(f"channel put old --type slack --url {web.url}/slack/fixed")
+        self.assertIn("The test message was delivered.", page(button, b""))
+        self.assertNotIn("default/old", node.run("status").stdout)
+
+
+class Manifests(unittest.TestCase):
+    def test_channels_and_the_settings_that_name_them_are_applied_exported_and_pruned(self):
+        channel = {"kind": "Channel", "name": "shop/ops", "spec": {"type": "slack", "url": f"{web.url}/slack/managed"}}
+        tenant = {"kind": "Tenant", "name": "shop", "spec": {"notify": {"channels": ["ops"]}}}
+        path = root / "shop.json"
+        path.write_text(json.dumps([channel, tenant]))
+        node.run(f"apply {path} -c shop")
+        node.run("channel test ops --tenant shop")
+        self.assertIn("recovered", node.run("tenant notify shop").stdout)
+        node.run("channel delete ops --tenant shop", code=4)
+        node.run("tenant notify shop --off", code=4)
+        node.run(f"export {root / 'exported'} -c shop")
+        self.assertIn("kind: Channel\nname: shop/ops", (root / "exported/channel/shop/ops.yaml").read_text())
+        self.assertEqual(json.loads(node.run(f"plan {root / 'exported'} -c shop -o json").stdout)["change_count"], 0)
+        path.write_text(json.dumps([tenant | {"spec": {}}]))
+        node.run(f"apply {path} -c shop --prune --hold 0s")
+        self.assertIn("no channels", node.run("tenant notify shop").stdout)
+        until("the deletion", lambda: node.run("channel get ops --tenant shop", code=None).returncode == 3)
+
+    def test_an_export_of_unmanaged_objects_keeps_their_settings(self):
+        node.run("tenant put bank")
+        node.run(f"channel put ops --tenant bank --type teams --url {web.url}/teams/bank")
+        node.run("tenant notify bank --channel ops --at-most-every 1h")
+        for prefix in ("Tenant/bank", "Channel/bank/"):
+            node.run(f"export {root / 'bank'} --prefix {prefix}")
+        node.run(f"adopt {root / 'bank'} -c bank")
+        self.assertIn("1h", node.run("tenant notify bank").stdout)
+        node.run("channel test ops --tenant bank")
