@@ -50,7 +50,7 @@ impl Listing {
 #[cfg(test)]
 impl Listing {
     pub(crate) fn of_world(world: &crate::testkit::World) -> Self {
-        use punctual_store::Store;
+        use punctual_store::StateStore;
         Self {
             view: world.store.snapshot(),
             cluster: world.state.cluster.clone(),
