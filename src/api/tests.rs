@@ -22,6 +22,7 @@ mod cases_reports;
 mod cases_schedules;
 mod cases_times;
 mod cases_waiting;
+mod channels;
 mod clocks;
 mod crew;
 mod dead_letters;

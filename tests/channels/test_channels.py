@@ -101,7 +101,9 @@ def setUpModule():
 def put_all(path):
     """A channel of each type. Returns their names, which are the types with `path` behind them."""
     mail = f"--from punctual@example.com --to {path}@example.com --username punctual --password '${{mail}}'"
-    flags = {name: f"--url {web.url}/{name}/{path}" for name in ("slack", "discord", "teams", "pagerduty", "ntfy", "webhook")}
+    flags = {
+        name: f"--url {web.url}/{name}/{path}" for name in ("slack", "discord", "teams", "pagerduty", "ntfy", "webhook")
+    }
     flags["pagerduty"] += " --key '${pd}'"
     flags["ntfy"] += f" --key {services.NTFY_TOKEN}"
     flags["email"] = f"--url smtp://localhost:{starttls.port} {mail}"
@@ -142,7 +144,11 @@ class Messages(unittest.TestCase):
         subscribe_all("nightly")
         node.start(["worker", "--queue", "nightly", "--", sys.executable, "-X", "utf8", "-c", FAILING_JOB])
         for name, message in received("nightly").items():
-            whole = message["subject"] + message.get_content() if name == "email" else f"{message.headers}{message.body.decode()}"
+            whole = (
+                message["subject"] + message.get_content()
+                if name == "email"
+                else f"{message.headers}{message.body.decode()}"
+            )
             for part in ("nightly failed", "exit status 1", "last line", f"{CONSOLE}/t/default/executions/"):
                 self.assertIn(part, whole, name)
             self.assertNotIn("first line", whole, name)
@@ -173,7 +179,9 @@ class Messages(unittest.TestCase):
         node.run("schedule trigger flaky")
         node.finish(node.claim("flaky"))
         got = received("flaky", 2)
-        self.assertEqual([got["pagerduty"].json()[key] for key in ("event_action", "dedup_key")], ["resolve", trigger["dedup_key"]])
+        self.assertEqual(
+            [got["pagerduty"].json()[key] for key in ("event_action", "dedup_key")], ["resolve", trigger["dedup_key"]]
+        )
         self.assertEqual(got["email"]["subject"], "[Punctual] flaky recovered")
 
     def test_a_tenant_hears_of_a_job_that_runs_long_even_without_a_renewal(self):

@@ -77,8 +77,13 @@ impl Rights {
                 && (state.foreign.is_some()
                     || self.reaches_queue(spec["queue"].as_str().unwrap_or("default")))
         };
-        if !matches!(name.kind, ResourceKind::Schedule | ResourceKind::Calendar) {
-            Some("a token that is limited to some tenants can manage only schedules and calendars")
+        if !matches!(
+            name.kind,
+            ResourceKind::Schedule | ResourceKind::Calendar | ResourceKind::Channel
+        ) {
+            Some(
+                "a token that is limited to some tenants can manage only schedules, calendars and channels",
+            )
         } else if !name.tenant().is_some_and(|it| self.reaches_tenant(it)) {
             Some("the token cannot access this tenant")
         } else if !self.reaches_provider(&state.provider) {

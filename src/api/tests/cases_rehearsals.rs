@@ -28,6 +28,14 @@ const EVERY: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/queues/q", r#"{"max_leased":7}"#),
     ("PUT", "/v1/tenants/acme/calendars/c", "{}"),
     ("DELETE", "/v1/tenants/acme/calendars/c", ""),
+    (
+        "PUT",
+        "/v1/tenants/acme/channels/c",
+        r#"{"type":"slack","url":"${url}"}"#,
+    ),
+    ("PUT", "/v1/tenants/acme/notify", r#"{"channels":["c"]}"#),
+    ("PUT", "/v1/queues/q/notify", r#"{"channels":["c"]}"#),
+    ("DELETE", "/v1/tenants/acme/channels/c", ""),
     ("PUT", "/v1/tzdata", super::calendars::BERLIN_AS_UTC),
     ("POST", "/v1/tenants/acme/keys/k:pause", ""),
     ("POST", "/v1/tenants/acme/keys/k:resume", r#"{"ramp":"1m"}"#),
@@ -228,6 +236,8 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
             // These need an identity provider: see `tests/sso`.
             && !route.pattern.starts_with("/v1/sso")
             && route.id != "testPolicy"
+            // It waits for a delivery: see `channels`.
+            && route.id != "testChannel"
             // These need a provider: see `providers`.
 && !["reportStep", "reportScan", "requestScan", "steerResource", "acceptDrift"].contains(&route.id)
             && !route.pattern.ends_with(":preview")

@@ -20,6 +20,7 @@ const PLACES: &[(&str, &str, &str, &str)] = &[
         "",
     ),
     ("Calendar", "PUT /v1/tenants/default/calendars/c", "{}", ""),
+    ("Channel", "PUT /v1/tenants/default/channels/c", "{}", ""),
     ("Brake", "PUT /v1/kinds/k/brake", "{}", ""),
     (
         "Claim",

@@ -1,0 +1,183 @@
+//! Channels, and the settings that name them.
+
+use serde_json::{Value, json};
+
+use super::access::{ask, created, guarded};
+use crate::testing::Node;
+
+const OPS: &str = "/v1/tenants/default/channels/ops";
+const NOTIFY: &str = "/v1/tenants/default/notify";
+const SLACK: &str = r#"{"type":"slack","url":"https://chat.example/s3cret"}"#;
+
+#[tokio::test]
+async fn a_channel_reads_back_as_it_was_written_until_it_is_deleted() {
+    let node = Node::leading();
+    let made = node.ask("PUT", OPS, SLACK).await.must(201).body;
+    assert_eq!(node.ask("GET", OPS, "").await.must(200).body, made);
+    let again = node.ask("PUT", OPS, &made.to_string()).await.must(200);
+    assert_eq!(again.header("x-outcome"), "unchanged");
+    node.ask("DELETE", OPS, "").await.must(204);
+    for (method, target) in [
+        ("GET", OPS),
+        ("DELETE", OPS),
+        ("POST", &format!("{OPS}:test")),
+    ] {
+        assert_eq!(
+            node.ask(method, target, "").await.must(404).code(),
+            "channel_not_found"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_definition_is_rejected_with_its_field_and_without_its_secrets() {
+    let node = Node::leading();
+    let email = |field: &str, value: Value| {
+        let mut body = json!({"type": "email", "url": "smtp://mail.example", "from": "a@example.com", "to": ["b@example.com"]});
+        body[field] = value;
+        body
+    };
+    let mut unencrypted = email("url", json!("smtp+insecure://mail.example"));
+    (unencrypted["username"], unencrypted["password"]) = (json!("a"), json!("s3cret"));
+    let hook = |body: Value| json!({"type": "webhook", "url": "https://a.example/", "body": body});
+    for (body, pointer) in [
+        (json!({}), "/type"),
+        (json!({"type": "irc"}), "/type"),
+        (json!({"type": "slack"}), "/url"),
+        (json!({"type": "slack", "url": "s3cret"}), "/url"),
+        (
+            json!({"type": "slack", "url": "${url}", "key": "s3cret"}),
+            "/key",
+        ),
+        (json!({"type": "pagerduty"}), "/key"),
+        (
+            json!({"type": "ntfy", "url": "https://ntfy.example/"}),
+            "/url",
+        ),
+        (hook(json!({"text": "{{titel}}"})), "/body"),
+        (hook(json!("x".repeat(20_000))), ""),
+        (email("url", json!("https://mail.example")), "/url"),
+        (email("url", json!("smtp://a:s3cret@mail.example")), "/url"),
+        (email("url", json!("smtp://mail.example:99999")), "/url"),
+        (email("to", json!([])), "/to"),
+        (
+            email("to", json!(["b@example.com\r\nBcc: c@example.com"])),
+            "/to/0",
+        ),
+        (email("from", json!("nobody")), "/from"),
+        (email("password", json!("s3cret")), "/username"),
+        (unencrypted, "/password"),
+    ] {
+        let answer = node.ask("PUT", OPS, &body.to_string()).await;
+        assert!(answer.status >= 400, "{body}");
+        assert_eq!(answer.pointer(), pointer, "{body}");
+        assert!(
+            !answer.body.to_string().contains("s3cret"),
+            "{}",
+            answer.body
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_schedule_names_channels_and_is_warned_about_a_missing_one() {
+    let node = Node::leading();
+    let target = "/v1/tenants/default/schedules/billing";
+    let body = r#"{"rule":{"every":"1d"},"notify":{"channels":["ops"]}}"#;
+    let made = node.ask("PUT", target, body).await.must(201).body;
+    let expected = json!({"on": ["failed", "recovered"], "channels": ["ops"], "queue": "default", "at_most_every": "5m"});
+    assert_eq!(made["notify"], expected);
+    assert_eq!(made["status"]["warnings"][0]["code"], "channel_missing");
+    node.ask("PUT", OPS, SLACK).await.must(201);
+    let patch = r#"{"notify":{"on":["running_longer_than:90m"]}}"#;
+    let patched = node.ask("PATCH", target, patch).await.must(200).body;
+    assert_eq!(
+        patched["notify"]["on"],
+        json!(["running_longer_than:1h30m"])
+    );
+    assert_eq!(patched["notify"]["channels"], json!(["ops"]));
+    assert_eq!(patched["status"]["warnings"], json!([]));
+    let again = node
+        .ask("PUT", target, &patched.to_string())
+        .await
+        .must(200);
+    assert_eq!(again.header("x-outcome"), "unchanged");
+}
+
+#[tokio::test]
+async fn the_settings_of_a_tenant_or_queue_outlive_a_put_of_it() {
+    let node = Node::leading();
+    node.ask("PUT", OPS, SLACK).await.must(201);
+    for object in ["/v1/tenants/default", "/v1/queues/default"] {
+        let target = format!("{object}/notify");
+        let set = node
+            .ask("PUT", &target, r#"{"channels":["ops"]}"#)
+            .await
+            .must(200)
+            .body;
+        node.ask("PUT", object, r#"{"max_leased":3}"#)
+            .await
+            .must(200);
+        assert_eq!(node.ask("GET", &target, "").await.must(200).body, set);
+        assert_eq!(
+            node.ask("PUT", &target, "{}").await.must(200).body,
+            json!({})
+        );
+    }
+    for (body, pointer) in [
+        (r#"{"channels":["opps"]}"#, "/channels"),
+        (r#"{"on":["failed"]}"#, "/channels"),
+        (r#"{"channels":["ops"],"kind":"a"}"#, "/kind"),
+        (r#"{"channels":["ops"],"on":["recovered"]}"#, "/on"),
+        (
+            r#"{"channels":["ops"],"on":["running_longer_than"]}"#,
+            "/on/0",
+        ),
+        (
+            r#"{"channels":["ops"],"on":["not_succeeded_within:2h"]}"#,
+            "/on/0",
+        ),
+    ] {
+        assert_eq!(
+            node.ask("PUT", NOTIFY, body).await.must(422).pointer(),
+            pointer,
+            "{body}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_token_without_payloads_neither_sees_a_url_nor_sets_one() {
+    let (node, root) = guarded().await;
+    ask(&node, &root, "PUT", OPS, SLACK).await.must(201);
+    let token = r#"{"token": "t", "roles": ["operator"], "payloads": false}"#;
+    let token = created(&node, &root, token).await;
+    for target in [OPS, "/v1/tenants/default/channels"] {
+        let shown = ask(&node, &token, "GET", target, "")
+            .await
+            .must(200)
+            .body
+            .to_string();
+        assert!(
+            shown.contains("slack") && !shown.contains("s3cret"),
+            "{shown}"
+        );
+    }
+    ask(&node, &token, "PUT", OPS, SLACK).await.must(403);
+}
+
+#[tokio::test]
+async fn a_dry_run_of_a_test_submits_nothing() {
+    let node = Node::leading();
+    node.ask("PUT", OPS, SLACK).await.must(201);
+    let target = format!("{OPS}:test?dry_run=true");
+    assert_eq!(
+        node.ask("POST", &target, "").await.must(200).body["delivered"],
+        false
+    );
+    let all = node
+        .ask("GET", "/v1/tenants/default/executions", "")
+        .await
+        .must(200);
+    assert_eq!(all.body["items"], json!([]));
+}
