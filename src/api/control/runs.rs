@@ -193,11 +193,13 @@ pub(super) fn at_provider(row: &Reconciliation, sees_payloads: bool) -> Option<F
     let found = row.checkpoint.observed.as_ref()?.run_problem.as_ref()?;
     let (provider, at) = (&row.site.desired.provider, found.at);
     let error = found.error.as_ref().filter(|_| sees_payloads);
-    let error = error.map(|text| format!(": {text}")).unwrap_or_default();
+    let words = error.map(|text| Vec::from_iter(text.split_whitespace()));
+    let error = words.map(|words| format!(" ({})", words.join(" ")));
+    let error = error.unwrap_or_default();
     Some(match found.has_failed {
         true => Finding {
             health: FAILING,
-            problem: format!("its runs at {provider} are failing, first seen at {at}{error}"),
+            problem: format!("it has been failing at {provider} since {at} or earlier{error}"),
             fix: format!("check the job's run history at {provider}"),
         },
         false => Finding {
