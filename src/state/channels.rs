@@ -22,7 +22,7 @@ use punctual_model::command::outcome::{Quota, Refusal, Written};
 use punctual_model::execution::{AttemptOutcome, Execution};
 
 /// A channel's tenant and name.
-pub type ChannelKey = (TenantNo, ChannelId);
+pub(crate) type ChannelKey = (TenantNo, ChannelId);
 
 impl Apply for PutChannel {
     fn tenant(&self, state: &Resident) -> Option<TenantNo> {

@@ -142,7 +142,7 @@ fn notify(
         if let Some(left_out) = record(memory, event, is_sent.then_some(now)) {
             let event = payload_now(context, notify, occasion, (event, left_out))?;
             let payload = [notify.before.as_slice(), &event, &notify.after].concat();
-            create(context, tenant, notify, template(notify, payload))?;
+            enqueue(context, tenant, notify, template(notify, payload))?;
         }
     }
     match context.state.channels.is_empty() {
@@ -211,7 +211,7 @@ fn payload_now(
 }
 
 /// Creates a notification, for which [`has_room`] has found room.
-fn create(
+fn enqueue(
     context: &mut Context<'_>,
     tenant: TenantNo,
     notify: &Notify,

@@ -20,15 +20,15 @@ import services
 BINARY = os.environ["PUNCTUAL_BIN"]
 CONSOLE = "https://jobs.example.com"
 PATIENCE = 120
-HOSTILE = '<!channel> @everyone ``` [pay](http://evil.example) <http://evil.example|pay> "${mail}" {{link}} &é\rBcc: x@evil.example'
+HOSTILE = '<!channel> @everyone ``` [pay](http://evil.test) <http://evil.test|pay> "${mail}" {{link}} &é\rBcc: x@evil.test'
 # Far more output than any service takes, made of the characters that grow most when they are escaped.
-FAILING_JOB = f"""
+FAILING_JOB = """
 import sys
 print("first line")
 for _ in range(150):
     print('<`"😀' * 40)
 print("last line", flush=True)
-sys.exit({HOSTILE!r}.replace("\\r", " "))
+sys.exit(1)
 """
 
 

@@ -85,7 +85,7 @@ pub(super) fn publish(
             Some(left_out) => {
                 let payload = super::payload_now(context, &notify, occasion, (event, left_out))?;
                 let template = template(&notify, (&key.1, &source), &payload)?;
-                super::create(context, tenant, &notify, template)?;
+                super::enqueue(context, tenant, &notify, template)?;
             }
             None if is_due => note_failure(context, &key, NO_ROOM.to_owned()),
             None => {}
