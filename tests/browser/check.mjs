@@ -39,7 +39,7 @@ const pages = {
   'dead-letter-group': `/t/default/dead-letters/${group}`, queues: '/queues', queue: '/queues/reports', operations: '/operations', tenants: '/tenants',
   forecast: '/forecast', workers: '/workers', cluster: '/cluster', audit: '/audit',
   edit: '/do/patchSchedule?tenant=default&schedule=billing.close', pause: '/do/pauseQueue?queue=reports', none: '/queues/none/at/all',
-  search: '/find?contains=report', busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
+  channels: '/t/billing/channels', search: '/find?contains=report', busy: '/t/default/schedules/crm.pull', api: '/docs#submitExecution',
 };
 
 // Every page: no complaint of the browser or of axe, nothing wider than the screen, small.
@@ -237,7 +237,7 @@ await looksRight('phone', { viewport: { width: 360, height: 740 } });
 await looksRight('zoomed', { viewport: { width: 640, height: 400 }, deviceScaleFactor: 2 }, { rules: ['scrollable-region-focusable'] });
 await looksRight('team', { viewport: { width: 1280, height: 800 } }, { token, paths: {
   overview: '/', schedules: '/schedules', schedule: '/t/billing/schedules/invoice-customer-42', executions: '/executions', running: incident.path,
-  'dead-letters': '/dead-letters', queues: '/queues', workers: '/workers', forecast: '/forecast', audit: '/audit' } });
+  'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit' } });
 console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %, were looked at`);
 
 // The leader dies, and then its successor: the page that is open on the third node says so, and recovers by itself.

@@ -227,6 +227,26 @@ fn the_schedule_form_marks_every_invalid_field_and_replaces_labels_and_headers()
     assert_eq!(schedule["http"]["expect"], json!([200, 404]));
     let form = "/do/patchSchedule?tenant=billing&schedule=ping";
     admin.shows(form, &["value=\"200, 404\""], &[]);
+
+    // Clearing one recipient keeps the other, and clearing the last one ends the notifications.
+    let url = "https://example.com/hook";
+    let channel = json!({"type": "webhook", "url": url});
+    teams.api("PUT", "tenants/billing/channels/ops", &channel);
+    let notify = |[url_before, url]: [&str; 2], [before, channels]: [&str; 2]| {
+        let fields = [
+            ("before:/notify/http/url", url_before),
+            ("/notify/http/url", url),
+            ("before:/notify/channels", before),
+            ("/notify/channels", channels),
+        ];
+        let saved = admin.post(form, &fields);
+        assert_eq!(saved.status, 303, "{}", saved.body);
+        teams.api("GET", "tenants/billing/schedules/ping", &Value::Null)["notify"].clone()
+    };
+    assert_eq!(notify(["", url], ["", "ops"])["http"]["url"], url);
+    let left = notify([url, ""], ["ops", "ops"]);
+    assert!(left["channels"] == json!(["ops"]) && left["http"].is_null());
+    assert_eq!(notify(["", ""], ["ops", ""]), Value::Null);
 }
 
 #[test]

@@ -99,10 +99,16 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "Attempt timeout",
         "For example 5m. No limit if empty.",
     ),
+    field(
+        "/notify/channels",
+        "Notification channels",
+        "Names separated by commas. They are notified when a run fails or recovers.",
+        Kind::List,
+    ),
     text(
         "/notify/http/url",
         "Notification URL",
-        "Receives a POST when a run fails, for example a Slack incoming webhook.",
+        "Receives a POST when a run fails.",
     ),
     field(
         "/pause_after_failures",

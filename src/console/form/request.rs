@@ -87,10 +87,7 @@ impl Doing<'_> {
             }
             match self.value(field, &text) {
                 _ if !field.place.starts_with('/') => request.query.push((field.place, text)),
-                // Clearing the URL removes the whole HTTP job or notification.
-                Ok(value) if value.is_null() && field.place.ends_with("/url") => {
-                    removed.extend(field.place.split('/').nth(1));
-                }
+                Ok(value) if value.is_null() => removed.push(self.cleared(field.place, sent)),
                 Ok(value) => body.set(field.place, value),
                 Err(detail) => request.errors.push(FieldError {
                     pointer: field.place.to_owned(),
@@ -99,13 +96,30 @@ impl Doing<'_> {
                 }),
             }
         }
-        for name in removed {
-            body.set(&format!("/{name}"), Json::default());
+        // Inner fields first, or they would bring back an object that was removed.
+        removed.sort_unstable_by(|a, b| b.cmp(a));
+        for place in removed {
+            body.set(place, Json::default());
         }
         if let Node::Object(members) = body {
             request.body = members;
         }
         request
+    }
+
+    /// The part of the object that clearing a field removes. An HTTP job needs its URL, and notifications need a recipient.
+    fn cleared(&self, place: &'static str, sent: &Fields) -> &'static str {
+        let is_set = |place| !sent.get(place).unwrap_or_default().trim().is_empty();
+        // The form does not show a worker as a recipient, and the basic view hides the URL.
+        let has = |place| at(&self.present, place).is_some_and(|value| !value.is_null());
+        let may_have_other = has("/notify/kind") || has("/view");
+        match place {
+            "/http/url" => "/http",
+            "/notify/http/url" if is_set("/notify/channels") => "/notify/http",
+            "/notify/http/url" => "/notify",
+            "/notify/channels" if !is_set("/notify/http/url") && !may_have_other => "/notify",
+            _ => place,
+        }
     }
 
     /// The body before the form's fields are applied: the object that a PUT replaces, and the values in the address.

@@ -327,10 +327,11 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         shown("misfire", Json::from_value(&schedule.misfire)),
         shown("overlap", Json::from_value(&schedule.overlap)),
         shown("retry", Json::from_value(&schedule.retry)),
-        shown(
-            "notifications",
-            Json::from_value(&schedule.notify.as_ref().map(|notify| &notify.on)),
-        ),
+        schedule.notify.as_ref().map(|notify| {
+            let events = notify.events().unwrap_or_default().join(", ");
+            let channels = notify.channels().map(|name| format!(" · channel {name}"));
+            ("notifications", events + &channels.collect::<String>())
+        }),
         shown("timeouts", Json::from_value(&schedule.timeouts)),
         shown(
             "pauses after",
