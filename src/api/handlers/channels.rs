@@ -36,7 +36,6 @@ const NOT_STARTED: &str = "no node took the test message; check that http_calls.
     queue default are not paused";
 
 pub(super) fn routes() -> Vec<Route> {
-    let missing = [Code::TenantNotFound, Code::ChannelNotFound];
     vec![
         Route::new("PUT", ITEM, "putChannel", handler!(put))
             .says(
@@ -57,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
             .says("channels", "Reads a channel, and whether it delivers.")
             .reads()
             .gives::<wire::Channel>(200, "The channel.")
-            .refuses(&missing),
+            .refuses(&[Code::TenantNotFound, Code::ChannelNotFound]),
         Route::new("GET", ALL, "listChannels", handler!(list))
             .says("channels", "Lists channels by name.")
             .reads()

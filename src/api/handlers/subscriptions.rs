@@ -22,22 +22,22 @@ const TENANT: &str = "/v1/tenants/{tenant}/notify";
 const QUEUE: &str = "/v1/queues/{queue}/notify";
 
 pub(super) fn routes() -> Vec<Route> {
-    let put = |pattern, id, summary, missing: Code| {
+    let put = |pattern, id, summary, missing: &'static [Code]| {
         Route::new("PUT", pattern, id, handler!(put))
             .says("channels", summary)
             .writes()
             .takes::<wire::Notify>()
             .gives::<wire::Notify>(200, "Updated or unchanged; `X-Outcome` says which.")
-            .refuses(&[missing, Code::QueueNotAllowed])
+            .refuses(missing)
     };
-    let get = |pattern, id, summary, missing: Code| {
+    let get = |pattern, id, summary, missing: &'static [Code]| {
         Route::new("GET", pattern, id, handler!(get))
             .says("channels", summary)
             .reads()
             .gives::<wire::Notify>(200, "The settings; `{}` if there are none.")
-            .refuses(&[missing])
+            .refuses(missing)
     };
-    let (tenant, queue) = (Code::TenantNotFound, Code::QueueNotFound);
+    let (tenant, queue) = (&[Code::TenantNotFound], &[Code::QueueNotFound]);
     vec![
         put(
             TENANT,
