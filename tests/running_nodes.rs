@@ -162,3 +162,59 @@ fn adding_a_member_that_lost_its_disk_fails_and_names_the_steps() {
     assert!(error.contains("remove-member 3"), "{error}");
     assert_eq!(eventually(|| first.add(&second)), "node 2 is a voter\n");
 }
+
+#[test]
+fn membership_changes_are_audited_once_with_their_actor() {
+    let [first, second, mut third] = [1, 2, 3].map(|id| Node::start(id, SECRET_FILE, 'a'));
+    let json = |node: &Node, line: &str| -> Result<Value, String> {
+        Ok(serde_json::from_str(&node.run(&format!("{line} -o json"))?).expect("JSON"))
+    };
+    eventually(|| {
+        let status = json(&first, "cluster status")?;
+        (status["feature_level"].as_u64() >= Some(3))
+            .then_some(())
+            .ok_or(status.to_string())
+    });
+    // A replacement's random id is shown as "new".
+    let wait_for = |wanted: &[&str]| {
+        eventually(|| {
+            let records = json(&second, "audit list --object member")?;
+            let line = |record: &Value| {
+                let text = |field: &str| record[field].as_str().expect("text").to_owned();
+                let id = Some(text("id"))
+                    .filter(|id| id.len() == 1)
+                    .unwrap_or("new".into());
+                format!("{} {} {id}", text("actor"), text("action"))
+            };
+            let mut lines: Vec<_> = records["items"]
+                .as_array()
+                .expect("items")
+                .iter()
+                .map(line)
+                .collect();
+            let mut wanted = wanted.to_vec();
+            lines.sort();
+            wanted.sort_unstable();
+            (lines == wanted).then_some(()).ok_or(format!("{lines:?}"))
+        });
+    };
+    eventually(|| first.add(&second));
+    eventually(|| first.add(&third));
+    let mut wanted = vec![
+        "anonymous member.add 2",
+        "anonymous member.promote 2",
+        "anonymous member.add 3",
+        "anonymous member.promote 3",
+    ];
+    wait_for(&wanted);
+    third.wipe_and_restart();
+    wanted.extend([
+        "leader member.add new",
+        "leader member.promote new",
+        "leader member.remove 3",
+    ]);
+    wait_for(&wanted);
+    eventually(|| second.run("cluster remove-member 1"));
+    wanted.push("anonymous member.remove 1");
+    wait_for(&wanted);
+}

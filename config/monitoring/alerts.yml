@@ -97,6 +97,20 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: Replace the certificate file. The node loads it without a restart.
+      - alert: PunctualBackupIsOld
+        # For a daily backup.schedule.
+        expr: min(punctual_backup_age_seconds) > 26 * 3600
+        labels: { severity: page }
+        annotations:
+          summary: The last good backup is more than 26 hours old
+          description: "`punctual status` shows why backups fail."
+      - alert: PunctualBackupFails
+        expr: max(punctual_backup_failing) > 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: Scheduled backups have failed for 30 minutes
+          description: "`punctual status` shows the error."
       - alert: PunctualLeadersChange
         expr: sum(increase(punctual_leader_offices_total[1h])) > 4
         labels: { severity: ticket }

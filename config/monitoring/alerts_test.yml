@@ -75,3 +75,13 @@ tests:
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 3m, exp_samples: [] }
       - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: "{}", value: 10 }] }
+  - name: failing backups open a ticket first, and page when the last good one is old
+    interval: 1m
+    input_series:
+      - { series: punctual_build_info, values: "1x130" }
+      - { series: punctual_backup_age_seconds, values: "86400+60x130" }
+      - { series: punctual_backup_failing, values: "1x130" }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: [] }
+      - { expr: 'count by (severity) (ALERTS{alertstate="firing"})', eval_time: 40m, exp_samples: [{ labels: '{severity="ticket"}', value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 125m, exp_samples: [{ labels: "{}", value: 2 }] }
