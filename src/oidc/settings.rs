@@ -60,6 +60,9 @@ pub struct Grant {
     pub tenants: Option<Vec<String>>,
     pub queues: Option<Vec<String>>,
     pub payloads: bool,
+    /// Manifest collections and external providers that a token with `tenants` may use.
+    pub collections: Vec<String>,
+    pub providers: Vec<String>,
 }
 
 /// An entry of `oidc.groups`.
@@ -72,6 +75,8 @@ pub struct GroupRule {
     pub tenants: Option<Vec<String>>,
     pub queues: Option<Vec<String>>,
     pub payloads: Option<bool>,
+    pub collections: Option<Vec<String>>,
+    pub providers: Option<Vec<String>>,
 }
 
 /// An entry of `oidc.machines`.
@@ -88,6 +93,8 @@ pub struct MachineRule {
     pub tenants: Option<Vec<String>>,
     pub queues: Option<Vec<String>>,
     pub payloads: Option<bool>,
+    pub collections: Option<Vec<String>>,
+    pub providers: Option<Vec<String>>,
     /// Replaces discovery.
     pub jwks_url: Option<String>,
     pub ca_file: Option<PathBuf>,
@@ -97,13 +104,25 @@ pub struct MachineRule {
 
 impl GroupRule {
     pub(crate) fn grant(&self) -> Grant {
-        Grant::new(&self.roles, (&self.tenants, &self.queues), self.payloads)
+        let names = [
+            &self.tenants,
+            &self.queues,
+            &self.collections,
+            &self.providers,
+        ];
+        Grant::new(&self.roles, names, self.payloads)
     }
 }
 
 impl MachineRule {
     pub(crate) fn grant(&self) -> Grant {
-        Grant::new(&self.roles, (&self.tenants, &self.queues), self.payloads)
+        let names = [
+            &self.tenants,
+            &self.queues,
+            &self.collections,
+            &self.providers,
+        ];
+        Grant::new(&self.roles, names, self.payloads)
     }
 
     fn check(&self) -> Result<(), String> {
@@ -137,11 +156,15 @@ fn sorted<T: Ord + Clone>(items: &[T]) -> Vec<T> {
 }
 
 impl Grant {
-    fn new(roles: &[Role], (tenants, queues): (&Names, &Names), payloads: Option<bool>) -> Self {
+    fn new(roles: &[Role], names: [&Names; 4], payloads: Option<bool>) -> Self {
+        let [tenants, queues, collections, providers] =
+            names.map(|list| list.as_deref().map(sorted));
         Self {
             roles: sorted(roles),
-            tenants: tenants.as_deref().map(sorted),
-            queues: queues.as_deref().map(sorted),
+            tenants,
+            queues,
+            collections: collections.unwrap_or_default(),
+            providers: providers.unwrap_or_default(),
             payloads: payloads.unwrap_or(false),
         }
     }
@@ -149,7 +172,10 @@ impl Grant {
     /// Adds `other` if one token can express both. A token has all its roles in all its tenants, so a plain union of "viewer
     /// everywhere" and "operator of one tenant" would be "operator everywhere".
     pub(crate) fn merge(mut self, other: &Self) -> Self {
-        if self.queues != other.queues {
+        if self.queues != other.queues
+            || self.collections != other.collections
+            || self.providers != other.providers
+        {
             return self;
         }
         if self.tenants == other.tenants {
@@ -166,14 +192,32 @@ impl Grant {
         if self.roles.is_empty() {
             return Err(format!("roles is empty; choose from {}", Role::words()));
         }
-        for names in [&self.tenants, &self.queues].into_iter().flatten() {
+        if self.tenants.is_none() && !self.collections.is_empty() {
+            return Err(
+                "without tenants, all collections are allowed; add tenants, or omit collections"
+                    .into(),
+            );
+        }
+        if self.collections.is_empty() && !self.providers.is_empty() {
+            return Err(
+                "providers can be used only in a granted collection; add collections".into(),
+            );
+        }
+        let granted = [&self.collections, &self.providers]
+            .into_iter()
+            .filter(|names| !names.is_empty());
+        for names in [&self.tenants, &self.queues]
+            .into_iter()
+            .flatten()
+            .chain(granted)
+        {
             if self.roles.contains(&Role::Admin) {
                 return Err("an admin can access everything; omit tenants and queues, or use the role operator".into());
             }
             let most = limits::TOKEN_NAMES.longest();
             if !(1..=most).contains(&names.len()) {
                 return Err(format!(
-                    "tenants and queues need 1 to {most} names; omit the key to allow all"
+                    "each list needs 1 to {most} names; omit tenants or queues to allow all"
                 ));
             }
             for name in names {

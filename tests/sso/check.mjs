@@ -142,8 +142,8 @@ await check('the CLI keeps its token private, for one server, until logout', asy
 });
 
 await check('groups decide roles and tenants, and no mapping means no access', async () => {
-  const { roles, tenants } = (await request(await session(await signIn('cy')), 'GET', '/v1/tokens:self')).body;
-  assert.deepEqual({ roles, tenants }, { roles: ['producer'], tenants: ['billing'] });
+  const { roles, tenants, collections } = (await request(await session(await signIn('cy')), 'GET', '/v1/tokens:self')).body;
+  assert.deepEqual({ roles, tenants, collections }, { roles: ['producer'], tenants: ['billing'], collections: ['billing'] });
   await isRejected(await signIn('dee'), /dee@example.com is in no group that has access/);
   await isRejected(await signIn('nobody'), /no <b>such<\/b> account/);
 });

@@ -51,18 +51,18 @@ export const environment = { ...Object.fromEntries(inherited), PUNCTUAL_SERVER: 
 
 // Starts the nodes, or restarts them with other settings.
 export async function startNodes(settings = {}) {
+  const keys = `jwks_url = "https://127.0.0.1:${port + 5}/jwks", ca_file = "${dir}/ca.pem", bearer_file = "${file('bearer', 'reader\n')}"`;
   const env = {
     ...environment,
     PUNCTUAL_OIDC_ISSUER: provider.url,
     PUNCTUAL_OIDC_CLIENT_ID: 'punctual',
     PUNCTUAL_OIDC_CLIENT_SECRET_FILE: file('client-secret', `\ufeff${clientSecret}\r\n`),
     PUNCTUAL_OIDC_REDIRECT_URL: provider.redirectUrl,
-    PUNCTUAL_OIDC_GROUPS: `[{ group = "sre", roles = ["operator"], payloads = true }, { group = "billing", roles = ["producer"], tenants = ["billing"] },
+    PUNCTUAL_OIDC_GROUPS: `[{ group = "sre", roles = ["operator"], payloads = true }, { group = "billing", roles = ["producer"], tenants = ["billing"], collections = ["billing"] },
       { group = "staff", roles = ["viewer"] }]`,
     PUNCTUAL_OIDC_MACHINES: `[
       { name = "ci", issuer = "${provider.url}", audience = "scheduler", claims = { sub = "repo:acme/app:*" }, roles = ["producer"] },
-      { name = "k8s", issuer = "${kubernetes.issuer}", audience = "scheduler", claims = { "kubernetes.io.namespace" = "jobs" }, roles = ["worker"], ${
-  ''}jwks_url = "https://127.0.0.1:${port + 5}/jwks", ca_file = "${dir}/ca.pem", bearer_file = "${file('bearer', 'reader\n')}" }]`,
+      { name = "k8s", issuer = "${kubernetes.issuer}", audience = "scheduler", claims = { "kubernetes.io.namespace" = "jobs" }, roles = ["worker"], ${keys} }]`,
     // A leader that changes while it redeems a code would fail that sign-in.
     PUNCTUAL_RAFT_ELECTION_MIN: '2s',
     PUNCTUAL_RAFT_ELECTION_MAX: '3s',

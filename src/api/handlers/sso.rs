@@ -169,8 +169,8 @@ pub(crate) async fn start_session(
         tenants: grant.tenants,
         queues: grant.queues,
         sees_payloads: grant.payloads,
-        collections: Vec::new(),
-        providers: Vec::new(),
+        collections: grant.collections,
+        providers: grant.providers,
         parent: Some(name.clone()),
         expires_at: Some(now.plus(lifetime.into())),
     };

@@ -35,6 +35,8 @@ async fn session(node: &Node, role: Role, hours: u64) -> String {
             tenants: None,
             queues: None,
             payloads: false,
+            collections: Vec::new(),
+            providers: Vec::new(),
         },
         lifetime: Duration::from_secs(hours * 3_600),
     };

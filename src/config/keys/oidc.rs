@@ -114,7 +114,7 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         example: "[{ group = \"sre\", roles = [\"admin\"] }]",
-        range: "tables with group and roles, and optionally tenants, queues and payloads",
+        range: "tables with group and roles, and optionally tenants, queues, payloads, collections and providers",
         set: |c, v| list_of(v).map(|rules| c.oidc.groups = rules),
         get: |c| tables_of(&c.oidc.groups),
         ..shared(
@@ -124,7 +124,7 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         example: "[{ audience = \"punctual\", claims = { sub = \"app:*\" }, issuer = \"https://ci.example.com\", name = \"ci\", roles = [\"producer\"] }]",
-        range: "tables with these five keys, and optionally tenants, queues, payloads, jwks_url, ca_file and bearer_file",
+        range: "tables with these five keys, and optionally tenants, queues, payloads, collections, providers, jwks_url, ca_file and bearer_file",
         set: |c, v| list_of(v).map(|rules| c.oidc.machines = rules),
         get: |c| tables_of(&c.oidc.machines),
         ..shared(
