@@ -13,6 +13,7 @@ pub mod decades;
 pub mod disturbed;
 pub mod drain;
 pub mod drills;
+pub mod flood;
 pub mod load;
 pub mod pages;
 pub mod replan;
