@@ -18,6 +18,12 @@ pub(super) fn merge(schemas: &mut Map<String, Value>) {
     add::<wire::PolicyScope, wire::PolicyScopeAdded>(schemas);
     add::<wire::Token, wire::TokenGrants>(schemas);
     add::<wire::QueueStats, wire::QueueStatsAdded>(schemas);
+    add::<wire::ClaimResult, wire::ClaimResultAdded>(schemas);
+    add::<wire::Claim, wire::ReportLogs>(schemas);
+    add::<wire::CompleteLeases, wire::ReportLogs>(schemas);
+    add::<wire::FailLeases, wire::ReportLogs>(schemas);
+    add::<wire::ReleaseLeases, wire::ReportLogs>(schemas);
+    add::<wire::ReportLeases, wire::ReportLogs>(schemas);
 }
 
 fn add<T: ToSchema, Added: ToSchema>(schemas: &mut Map<String, Value>) {
