@@ -153,6 +153,7 @@ fn hash_of(item: &AuditLink) -> Option<String> {
         *byte = u8::from_str_radix(digits, 16).ok()?;
     }
     let record = |said: LinkedRecord| AuditRecord {
+        detail: None,
         at: said.at.0,
         actor: Actor::Named(said.actor),
         reason: said.reason,
