@@ -266,7 +266,7 @@ async fn add_notify(client: &Client, objects: &mut [(ResourceName, Fields)]) -> 
             _ => continue,
         };
         let call = Call::new(Method::Get, format!("/v1/{noun}/{}/notify", name.name));
-        fields.insert("notify".to_owned(), client.call(call).await?);
+        fields.insert("notify".to_owned(), client.call(call).await?.value);
     }
     Ok(())
 }
