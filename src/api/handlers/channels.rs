@@ -82,6 +82,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "Sends a test message and waits for the result. A dry run sends nothing.",
             )
             .writes()
+            .waits()
             .gives::<wire::ChannelTest>(200, "Whether the message was delivered.")
             .refuses(&[
                 Code::TenantNotFound,
@@ -272,25 +273,38 @@ async fn wait_for_test(
     })
 }
 
-/// The failing channels, for the overview. `ConcernObject` is released, so they count as problems of the cluster.
+/// The channels that cannot deliver, for the overview. `ConcernObject` is released, so they count as problems of the cluster.
 pub(super) fn concerns(api: &Api, rights: &Rights) -> Vec<Concern> {
     let (now, state) = (api.leader.now(), api.replica.resident());
-    let concern = |row: &Channel| {
-        let failure = row.failure.as_ref()?;
-        let tenant = state.tenants.get(&row.tenant)?.id.as_str();
-        rights.reaches_tenant(tenant).then(|| Concern {
-            object: ConcernObject::Cluster,
-            tenant: Some(tenant.to_owned()),
-            id: row.id.to_string(),
-            condition: "channel".to_owned(),
-            count: 0,
-            detail: format!(
-                "Channel {tenant}/{} has been failing for {}: {}",
-                row.id,
-                rough(now.since(failure.since)),
-                failure.error
-            ),
-        })
+    let mut all = Vec::new();
+    let mut add = |tenant: &str, id: &ChannelId, problem: String| {
+        if rights.reaches_tenant(tenant) {
+            all.push(Concern {
+                object: ConcernObject::Cluster,
+                tenant: Some(tenant.to_owned()),
+                id: id.to_string(),
+                condition: "channel".to_owned(),
+                count: 0,
+                detail: format!("Channel {tenant}/{id} {problem}"),
+            });
+        }
     };
-    state.channels.values().filter_map(concern).collect()
+    for row in state.channels.values() {
+        if let Some((failure, tenant)) = row.failure.as_ref().zip(state.tenants.get(&row.tenant)) {
+            let (since, error) = (rough(now.since(failure.since)), &failure.error);
+            add(
+                tenant.id.as_str(),
+                &row.id,
+                format!("has been failing for {since}: {error}"),
+            );
+        }
+    }
+    for tenant in state.tenants.values() {
+        let named = tenant.notify.iter().flat_map(|notify| &notify.channels);
+        for id in named.filter(|id| state.channel(&tenant.id, id).is_none()) {
+            let problem = "does not exist, but the tenant's notification settings name it";
+            add(tenant.id.as_str(), id, problem.to_owned());
+        }
+    }
+    all
 }

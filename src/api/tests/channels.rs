@@ -181,3 +181,17 @@ async fn a_dry_run_of_a_test_submits_nothing() {
         .must(200);
     assert_eq!(all.body["items"], json!([]));
 }
+
+#[tokio::test]
+async fn the_overview_shows_a_deleted_channel_that_a_tenant_still_names() {
+    let node = Node::leading();
+    node.ask("PUT", OPS, SLACK).await.must(201);
+    node.ask("PUT", NOTIFY, r#"{"channels":["ops"]}"#)
+        .await
+        .must(200);
+    node.ask("DELETE", OPS, "").await.must(204);
+    let overview = node.ask("GET", "/v1/overview", "").await.must(200).body;
+    let concerns = overview["concerns"].as_array().unwrap();
+    let found = concerns.iter().find(|it| it["condition"] == "channel");
+    assert_eq!(found.unwrap()["id"], "ops");
+}
