@@ -13,7 +13,7 @@ use punctual_base::ids::{ChannelId, QueueId, Revision, TenantId};
 use punctual_model::channel::{PutChannel, PutSubscription, Subscriber};
 use punctual_model::command::Expect;
 use punctual_model::command::control::ObjectWrite;
-use punctual_model::control::{ResourceKind, ResourceName};
+use punctual_model::control::{ChangeAction, PlannedChange, ResourceKind, ResourceName};
 use punctual_model::notice::Notify;
 use punctual_state::resident::Resident;
 
@@ -90,19 +90,20 @@ pub(super) fn present<'a>(state: &'a Resident, name: &ResourceName) -> Option<&'
     state.subscription(&subscriber(name)?)
 }
 
-/// The command that gives a tenant or queue its `wanted` settings. A cluster without such settings gets none, so its feature
-/// level does not matter.
-pub(super) fn subscribe(
+/// The `spec` after a change without `notify`, and the command that sets `notify`. An object that neither has nor gets such
+/// settings needs no command, so the cluster's feature level does not matter for it.
+pub(super) fn wanted(
     state: &Resident,
-    name: &ResourceName,
-    wanted: Option<Notify>,
-) -> Option<ObjectWrite> {
-    let subscriber = subscriber(name)?;
-    let is_needed = wanted.is_some() || state.subscription(&subscriber).is_some();
-    is_needed.then(|| {
-        ObjectWrite::PutSubscription(PutSubscription {
-            subscriber,
-            notify: wanted.map(Box::new),
-        })
-    })
+    change: &PlannedChange,
+) -> Result<(Option<String>, Option<ObjectWrite>), Error> {
+    let Some(after) = &change.after else {
+        return Ok((None, None));
+    };
+    let (spec, notify) = split(&change.name, after.spec.clone())?;
+    let is_needed = notify.is_some() || present(state, &change.name).is_some();
+    let subscriber =
+        subscriber(&change.name).filter(|_| is_needed && change.action != ChangeAction::Release);
+    let notify = notify.map(Box::new);
+    let command = subscriber.map(|subscriber| PutSubscription { subscriber, notify });
+    Ok((Some(spec), command.map(ObjectWrite::PutSubscription)))
 }

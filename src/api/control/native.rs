@@ -120,9 +120,7 @@ impl Api {
     ) -> Result<Option<PlanItem>, Error> {
         // Apply compares the change's base.
         let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
-        let spec = change.after.as_ref().map(|after| after.spec.clone());
-        let spec = spec.map(|spec| channels::split(&change.name, spec));
-        let (spec, notify) = spec.transpose()?.unzip();
+        let (spec, subscribe) = channels::wanted(&self.state(call), change)?;
         match (change.name.kind, spec.as_deref()) {
             _ if change.action == ChangeAction::Release || change.is_foreign() => {}
             (ResourceKind::Provider, _) => return self.provider_item(call, change).map(Some),
@@ -180,10 +178,7 @@ impl Api {
             // They serve on while they are held.
             (_, None) => {}
         }
-        if let Some(notify) = notify.filter(|_| !item.writes.is_empty()) {
-            item.writes
-                .extend(channels::subscribe(&self.state(call), &change.name, notify));
-        }
+        item.writes.extend(subscribe);
         Ok(Some(item))
     }
 
