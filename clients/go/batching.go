@@ -73,7 +73,13 @@ func (b *batcher) accepts(r *request) bool {
 	if b == nil || r.Method != http.MethodPost || len(r.Query) > 0 || r.content == nil || !isSubmitPath(r.Path) {
 		return false
 	}
-	return isPlainKey(r.Header.Get("Idempotency-Key")) && (len(r.Header) == 1 || len(r.Header) == 2 && r.isMinimal())
+	for name, values := range r.Header {
+		isPerItem := (name == "Idempotency-Key" || name == "Traceparent") && isPlainKey(values[0])
+		if len(values) > 1 || !isPerItem && !(name == "Prefer" && r.isMinimal()) {
+			return false
+		}
+	}
+	return true
 }
 
 func (b *batcher) submit(ctx context.Context, r *request) ([]byte, error) {
@@ -175,13 +181,17 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 
 func (b *batcher) tryBatch(path string, batch []*submission) ([]batchResult, error) {
 	items, keys, header := make([]json.RawMessage, len(batch)), make([]string, len(batch)), http.Header{}
+	body, traceparents := map[string]any{"items": items, "idempotency_keys": keys}, make([]*string, len(batch))
 	for i, one := range batch {
+		if traceparents[i] = optional(one.request.Header.Get("Traceparent")); traceparents[i] != nil {
+			body["traceparents"] = traceparents
+		}
 		items[i], keys[i] = one.request.content, one.request.Header.Get("Idempotency-Key")
 		if !one.request.isMinimal() {
 			header.Set("Prefer", "return=representation")
 		}
 	}
-	content, err := encode(map[string]any{"items": items, "idempotency_keys": keys})
+	content, err := encode(body)
 	if err != nil {
 		return nil, err
 	}

@@ -131,3 +131,13 @@ func TestACancelledSubmissionLeavesTheQueue(t *testing.T) {
 	equal(t, errors.Is(<-ended, context.Canceled), true)
 	equal(t, c.waiting(), 0)
 }
+
+func TestTracedSubmissionsShareABatchAndKeepTheirOwnContext(t *testing.T) {
+	client, task := congest(t, forward), newTask[int, int]()
+	traces := []string{"", "00-" + strings.Repeat("a", 32) + "-" + strings.Repeat("b", 16) + "-01"}
+	client.together(t, len(traces), func(i int) {
+		handle := must(task.With(Options{Traceparent: traces[i]}).Enqueue(ctx, client.Client, i))
+		equal(t, deref(must(handle.Execution(ctx)).Traceparent), traces[i])
+	})
+	equal(t, client.batches.Load(), 1)
+}

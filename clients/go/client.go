@@ -29,7 +29,7 @@ const (
 // A field that Punctual's response to a POST always has, by the end of the path. A proxy's own "200 {}" lacks it.
 var expectedField = map[string]string{
 	"executions": "execution_id", "executions:batch": "items", "schedules": "rule", "schedules:batch": "items",
-	"leases:claim": "leases", "leases:renew": "results", "leases:report": "results",
+	"leases:claim": "leases", "leases:log": "results", "leases:renew": "results", "leases:report": "results",
 }
 
 // RefusedError means that the server rejected the request. Code is stable, and Detail has the cause and the fix.
@@ -80,7 +80,7 @@ func NewClient(config Config) (*Client, error) {
 		timeout:   or(config.Timeout, 30*time.Second),
 		transport: config.Transport,
 	}
-	c.Caller, c.nodes.avoided = c, map[int]avoidance{}
+	c.Caller, c.nodes.avoided = c, map[string]avoidance{}
 	var err error
 	if c.nodes.servers, err = serverURLs(config.Servers); err != nil {
 		return nil, err
@@ -92,6 +92,9 @@ func NewClient(config Config) (*Client, error) {
 		if c.transport, err = defaultTransport(c.nodes.servers); err != nil {
 			return nil, err
 		}
+	}
+	if c.nodes.at = c.nodes.servers[0]; !config.ListedServersOnly {
+		c.nodes.prober = c.transport
 	}
 	if !config.DisableBatching {
 		c.batcher = &batcher{client: c, queues: map[string]*submitQueue{}}
@@ -227,8 +230,7 @@ func (c *Client) pause(ctx context.Context, r *request, err error) error {
 
 // try sends the request to one node. The error is an *UnavailableError if another try may succeed.
 func (c *Client) try(ctx context.Context, r *request, within time.Duration) ([]byte, error) {
-	node := c.nodes.current()
-	server := c.nodes.servers[node]
+	server := c.nodes.current()
 	limited, cancel := context.WithTimeout(ctx, within+r.wait)
 	defer cancel()
 	sent, err := http.NewRequestWithContext(limited, r.Method, server+r.Path, bytes.NewReader(r.content))
@@ -257,15 +259,15 @@ func (c *Client) try(ctx context.Context, r *request, within time.Duration) ([]b
 	if err != nil {
 		// A deadline counts against the node: with short deadlines, a node that hangs would otherwise be kept.
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			c.nodes.failed(node)
+			c.nodes.failed(server)
 		}
 		return nil, &UnavailableError{Err: fmt.Errorf("%s: %w", server, err)}
 	}
 	if response.StatusCode < 300 && r.isExpected(response.StatusCode, content) {
-		c.nodes.responded(node, strings.TrimRight(response.Header.Get("X-Leader"), "/"))
+		c.nodes.responded(server, response.Header)
 		return content, nil
 	}
-	return nil, c.failure(node, response, content)
+	return nil, c.failure(server, response, content)
 }
 
 func (r *request) isExpected(status int, content []byte) bool {
@@ -283,8 +285,8 @@ func (r *request) isExpected(status int, content []byte) bool {
 	return field == "" || fields[field] != nil
 }
 
-func (c *Client) failure(node int, response *http.Response, content []byte) error {
-	server, status := c.nodes.servers[node], response.StatusCode
+func (c *Client) failure(server string, response *http.Response, content []byte) error {
+	status := response.StatusCode
 	var problem api.Problem
 	if status < 400 || json.Unmarshal(content, &problem) != nil || problem.Code == "" {
 		problem = api.Problem{Code: "not_punctual", Detail: fmt.Sprintf(
@@ -300,7 +302,7 @@ func (c *Client) failure(node int, response *http.Response, content []byte) erro
 	case status == 429 || problem.Code == "idempotency_in_progress":
 		failure.isBusy = true
 	case status == 408 || status == 502 || status == 503 || status == 504 || status == 507:
-		c.nodes.failed(node)
+		c.nodes.failed(server)
 	default:
 		return &RefusedError{problem}
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,7 +57,7 @@ func stored[Result any](task Task[int, Result]) []api.Execution {
 	return must(connect(nil).ListExecutions(ctx, "default", options)).Items
 }
 
-func TestTheClientSkipsADeadNodeAndFollowsOnlyAListedLeader(t *testing.T) {
+func TestTheClientSkipsADeadNodeAndFollowsAListedLeader(t *testing.T) {
 	for leader, want := range map[string]string{"http://d": "[a b d d]", "http://unlisted": "[a b c d]"} {
 		var asked []string
 		through := transport(func(r *http.Request) (*http.Response, error) {
@@ -73,6 +74,26 @@ func TestTheClientSkipsADeadNodeAndFollowsOnlyAListedLeader(t *testing.T) {
 		}
 		equal(t, asked, want)
 	}
+}
+
+func TestAnUnlistedLeaderIsUsedOnlyIfItHasTheSameID(t *testing.T) {
+	var probes atomic.Int64
+	through := transport(func(r *http.Request) (*http.Response, error) {
+		if r.URL.Host == "listed" {
+			return respond(200, "{}", http.Header{"X-Leader": {"http://ours"}, "X-Leader-Id": {"ours"}})
+		}
+		equal(t, r.URL.Path+r.Header.Get("Authorization"), "/readyz")
+		probes.Add(1)
+		return respond(200, "{}", http.Header{"X-Leader-Id": {r.URL.Host}})
+	})
+	client := must(NewClient(Config{Servers: []string{"listed"}, Token: "secret", Transport: through}))
+	client.nodes.probe("http://another", "ours")
+	equal(t, client.nodes.current(), "http://listed")
+	must(client.GetCluster(ctx, nil))
+	until(t, func() bool { return client.nodes.current() == "http://ours" })
+	client.nodes.failed("http://ours")
+	equal(t, []any{client.nodes.current(), probes.Load()}, "[http://listed 2]")
+	equal(t, mayProbe("http://ours", "https://listed") || mayProbe("http://127.0.0.1:7070", "http://listed"), false)
 }
 
 func TestTheContextEndsRetriesAndWaiting(t *testing.T) {

@@ -29,6 +29,8 @@ type Config struct {
 	Transport http.RoundTripper
 	// DisableBatching sends each submission in a request of its own.
 	DisableBatching bool
+	// ListedServersOnly keeps requests from going straight to a leader that is reachable but not among the Servers.
+	ListedServersOnly bool
 }
 
 var isToken = regexp.MustCompile(`^[!-~]+$`).MatchString
@@ -46,7 +48,8 @@ func serverURLs(given []string) (urls []string, err error) {
 			parsed.Path != "" || parsed.RawQuery != "" || parsed.User != nil {
 			return nil, fmt.Errorf("punctual: %q is not the address of a server; write http://host:port or https://host:port", text)
 		}
-		urls = append(urls, parsed.Scheme+"://"+parsed.Host)
+		origin := parsed.Scheme + "://" + parsed.Host
+		urls = append(filter(urls, func(earlier string) bool { return earlier != origin }), origin)
 	}
 	if urls == nil {
 		return nil, fmt.Errorf("punctual: no server given; write http://host:port")

@@ -35,6 +35,7 @@ type Job struct {
 
 	stopReason atomic.Pointer[string]
 	progress   atomic.Pointer[json.RawMessage]
+	output     output
 }
 
 // StopReason says why the job's context ended. It is empty before that.

@@ -151,6 +151,7 @@ func (s *leases) next(now time.Time) *lease {
 
 func (s *leases) finish(l *lease, report api.ReportItem, took time.Duration) {
 	s.running--
+	l.job.output.close()
 	s.queueReport(l, report)
 	if !l.canWait {
 		took = greatest(took, waitMax)
@@ -195,7 +196,7 @@ func (s *leases) takeReports() (taken []*lease) {
 	for size := 0; len(s.finished) > 0 && len(taken) < itemsMax && size < bytesMax; s.finished = s.finished[1:] {
 		l := s.finished[0]
 		l.isSent, taken = true, append(taken, l)
-		if size += len(l.report.Result); l.report.Error != nil {
+		if size += len(l.report.Result) + l.job.output.requestBytes(); l.report.Error != nil {
 			size += messageBytesMax + len(l.report.Error.Details)
 		}
 	}

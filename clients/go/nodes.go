@@ -1,22 +1,36 @@
 package punctual
 
 import (
+	"context"
 	"math/rand"
+	"net/http"
+	"regexp"
+	"strings"
 	"sync"
 	"time"
 )
 
-// nodes chooses the node for the next request: the leader if it is listed and reachable, else any node that responds.
-// Only listed servers are contacted, because the address that a leader advertises may bypass a proxy.
+const (
+	probeTime         = 2 * time.Second
+	avoidedLeadersMax = 64
+)
+
+var (
+	isOrigin = regexp.MustCompile(`^https?://([\w.-]+|\[[0-9a-fA-F:]+\])(:\d{1,5})?$`).MatchString
+	isLocal  = regexp.MustCompile(`^https?://(localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])(:|$)`).MatchString
+)
+
+// nodes chooses the node for the next request: the leader if it is reachable, else any listed node that responds.
 type nodes struct {
 	servers []string
+	prober  http.RoundTripper // nil if only listed servers may be contacted
 
 	mu      sync.Mutex
-	at      int
-	avoided map[int]avoidance
+	at      string
+	avoided map[string]avoidance
 	// A leader may be listed under another URL than it advertises. It is then one of the servers that did not forward.
 	leader    string
-	followers map[int]bool
+	followers map[string]bool
 }
 
 type avoidance struct {
@@ -24,14 +38,32 @@ type avoidance struct {
 	length time.Duration
 }
 
-func (n *nodes) current() int {
+func (n *nodes) current() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.at
 }
 
-// responded takes the X-Leader header, which a node adds when it forwarded the request.
-func (n *nodes) responded(node int, leader string) {
+// count is the number of nodes that requests may go to now.
+func (n *nodes) count() int {
+	if n.indexOf(n.current()) < 0 {
+		return len(n.servers) + 1
+	}
+	return len(n.servers)
+}
+
+func (n *nodes) indexOf(node string) int {
+	for i, server := range n.servers {
+		if server == node {
+			return i
+		}
+	}
+	return -1
+}
+
+// responded reads X-Leader and X-Leader-Id, which a node adds when it forwarded the request.
+func (n *nodes) responded(node string, header http.Header) {
+	leader, id := strings.TrimRight(header.Get("X-Leader"), "/"), header.Get("X-Leader-Id")
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.avoided, node)
@@ -39,32 +71,70 @@ func (n *nodes) responded(node int, leader string) {
 		return
 	}
 	if leader != n.leader {
-		n.leader, n.followers = leader, map[int]bool{}
+		n.leader, n.followers = leader, map[string]bool{}
 	}
 	n.followers[node] = true
-	for i, server := range n.servers {
-		isUsable := !n.avoided[i].until.After(time.Now())
-		if server == leader {
-			if n.at = node; isUsable {
-				n.at = i
-			}
-			return
+	if n.indexOf(leader) >= 0 {
+		if n.isUsable(leader) {
+			n.at = leader
 		}
-		if n.at == node && isUsable && !n.followers[i] {
-			n.at = i
+		return
+	}
+	for _, server := range n.servers {
+		if n.at == node && n.isUsable(server) && !n.followers[server] {
+			n.at = server
 		}
+	}
+	if n.prober != nil && id != "" && n.isUsable(leader) && mayProbe(leader, node) {
+		n.avoid(leader) // keeps other responses from starting the same probe
+		go n.probe(leader, id)
 	}
 }
 
-func (n *nodes) failed(node int) {
+// Requests must not leave TLS, and a remote node's loopback address is not this machine's.
+func mayProbe(leader, via string) bool {
+	isSameScheme := strings.HasPrefix(leader, "https:") == strings.HasPrefix(via, "https:")
+	return isOrigin(leader) && isSameScheme && isLocal(leader) == isLocal(via)
+}
+
+// probe sends no token, because behind a proxy or a tunnel the leader's address may lead to another cluster.
+func (n *nodes) probe(leader, id string) {
+	ctx, cancel := context.WithTimeout(context.Background(), probeTime)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, leader+"/readyz", nil)
+	if err != nil {
+		return
+	}
+	response, err := n.prober.RoundTrip(request)
+	if err != nil {
+		return
+	}
+	response.Body.Close()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if before, now := n.avoided[node], time.Now(); !before.until.After(now) {
-		length := least(or(2*before.length, 5*time.Second), 10*time.Minute)
-		n.avoided[node] = avoidance{now.Add(length), length}
+	if response.Header.Get("X-Leader-Id") == id {
+		n.at = leader
 	}
+}
+
+func (n *nodes) isUsable(node string) bool { return !n.avoided[node].until.After(time.Now()) }
+
+func (n *nodes) avoid(node string) {
+	if len(n.avoided) > len(n.servers)+avoidedLeadersMax {
+		n.avoided = map[string]avoidance{}
+	}
+	if n.isUsable(node) {
+		length := least(or(2*n.avoided[node].length, 5*time.Second), 10*time.Minute)
+		n.avoided[node] = avoidance{time.Now().Add(length), length}
+	}
+}
+
+func (n *nodes) failed(node string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.avoid(node)
 	if n.at == node { // unless another goroutine has moved on already
-		n.at = (node + 1) % len(n.servers)
+		n.at = n.servers[(n.indexOf(node)+1)%len(n.servers)]
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 )
 
 // session is one Worker.Run. Its loop alone changes the state. Requests and handlers run in other goroutines and send
-// their outcome to the loop as a function. At most one claim, one report and one renewal are in flight.
+// their outcome to the loop as a function. At most one claim, one report, one renewal and one log request
+// are in flight.
 type session struct {
 	WorkerConfig
 	leases
@@ -24,9 +25,11 @@ type session struct {
 
 	requestID                                 string
 	cancelClaim                               context.CancelFunc // not nil while a claim is in flight
+	cancelAppend                              context.CancelFunc // not nil while a log request is in flight
 	isPolling, isReporting, isRenewing        bool
 	isDraining, isAnnouncing                  bool
 	claimAt, reportAt, timersAt, stopJobsAt   time.Time
+	logsAt                                    time.Time // zero while no job runs
 	claimBackoff, reportBackoff, renewBackoff backoff
 	failure                                   error
 }
@@ -41,12 +44,15 @@ func (s *session) run(shutdown <-chan struct{}) error {
 		}
 		now := time.Now()
 		s.step(now)
-		if s.isDraining && len(s.held) == 0 && s.cancelClaim == nil && !s.isAnnouncing && !s.isReporting && !s.isRenewing {
+		isDrained := s.isDraining && len(s.held) == 0
+		if isDrained && s.cancelAppend != nil {
+			s.cancelAppend() // the reports have carried that output
+		} else if isDrained && s.cancelClaim == nil && !s.isAnnouncing && !s.isReporting && !s.isRenewing {
 			s.notify(http.MethodDelete, "")
 			return s.failure
 		}
 		wait := s.timersAt.Sub(now)
-		for _, at := range []time.Time{s.claimAt, s.reportAt, s.stopJobsAt} {
+		for _, at := range []time.Time{s.claimAt, s.reportAt, s.stopJobsAt, s.logsAt} {
 			if at.After(now) {
 				wait = least(wait, at.Sub(now))
 			}
@@ -99,11 +105,20 @@ func (s *session) step(now time.Time) {
 			s.renew(due)
 		}
 	}
+	switch {
+	case s.cancelAppend != nil || now.Before(s.logsAt):
+	case s.running == 0:
+		s.logsAt = time.Time{}
+	case s.logsAt.IsZero():
+		s.logsAt = now.Add(logInterval)
+	default:
+		s.appendLogs(now)
+	}
 }
 
 func (s *session) start(l *lease, now time.Time) {
 	var ctx context.Context
-	ctx, l.cancel = context.WithCancel(s.base)
+	ctx, l.cancel = context.WithCancel(WithJob(s.base, l.job))
 	go runHandler(ctx, s.handler, l.job, s.Logger, func(report api.ReportItem) {
 		took := time.Since(now)
 		s.events <- func() {
@@ -133,7 +148,7 @@ func (s *session) drain() {
 // notify tries each node once. If none can be reached, the leases expire instead.
 func (s *session) notify(method, action string) {
 	request := api.Request{Method: method, Path: "/v1/workers/" + url.PathEscape(s.ID) + action}
-	for range s.client.nodes.servers {
+	for tries := s.client.nodes.count(); tries > 0; tries-- {
 		if err := s.client.callOnce(s.base, 3*time.Second, request, nil); !isUnavailable(err) {
 			return
 		}
@@ -160,6 +175,7 @@ func (s *session) claim(now time.Time) {
 	s.cancelClaim = cancel
 	go func() {
 		defer cancel()
+		body.Logs = logsOf(carried)
 		var response api.ClaimResult
 		err := s.post(ctx, "claim", 5*time.Second, body, &response)
 		if err != nil && !isUnavailable(err) && carried != nil {
@@ -192,6 +208,7 @@ func (s *session) claimed(sent time.Time, carried []*lease, response api.ClaimRe
 		for _, grant := range response.Leases {
 			if l := newLease(grant, response.ServerTime, sent, now, s.StopGrace); s.held[l.leaseKey] == nil {
 				s.held[l.leaseKey], s.waiting = l, append(s.waiting, l)
+				l.job.output.isClosed = !response.AcceptsLogs
 			}
 		}
 		s.acknowledge(carried, response.Reports, response.Drain)
@@ -216,11 +233,16 @@ func (s *session) report(taken []*lease) {
 // sendReports runs outside the loop. The server rejects a whole request for one bad report, and halving finds that one.
 func (s *session) sendReports(taken []*lease, reports []api.ReportItem) {
 	var response api.ReportResults
-	err := s.post(s.base, "report", tryTimeMax, api.ReportLeases{WorkerID: s.ID, Leases: reports}, &response)
+	body := api.ReportLeases{WorkerID: s.ID, Leases: reports, Logs: logsOf(taken)}
+	err := s.post(s.base, "report", tryTimeMax, body, &response)
 	if half := len(taken) / 2; isBadContent(err) && half > 0 {
 		s.sendReports(taken[:half], reports[:half])
 		s.sendReports(taken[half:], reports[half:])
 		return
+	}
+	if isBadContent(err) && body.Logs != nil {
+		body.Logs = nil
+		err = s.post(s.base, "report", tryTimeMax, body, &response)
 	}
 	if isBadContent(err) {
 		s.Logger.Printf("%v; reporting %s without its result or error", err, taken[0].executionID)

@@ -30,7 +30,7 @@ type Options struct {
 	ExecutionID    string
 	After          []string // ids of executions that must succeed first
 	Tenant         string
-	Traceparent    string // W3C trace context, which the handler finds in Job.Traceparent; such a submission is not batched
+	Traceparent    string // W3C trace context, which the handler finds in Job.Traceparent
 }
 
 func (o Options) over(base Options) Options {

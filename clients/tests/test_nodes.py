@@ -255,16 +255,17 @@ class Python(Programs, unittest.TestCase):
         assert len(by_threads) + len(by_tasks) == next(numbers)
 
     def test_a_client_finds_the_leader(self) -> None:
-        client = cluster.new_client()
-
         def talks_to_leader() -> bool:
             client.submit_execution("default", {"kind": "work", "queue": self.queue})
             view = client.get_cluster(consistency="stale")
             return view["node"] == view["leader"]
 
-        for server in client.servers:
+        for server in cluster.client.servers:
+            client = cluster.new_client()
             client._nodes.current = server
             until("the client uses the leader", talks_to_leader)
+            client = punctual.Client(server, token=cluster.environment["PUNCTUAL_TOKEN"], timeout=PATIENCE)
+            until("a client that knows only this node uses the leader", talks_to_leader)
 
 
 @unittest.skipUnless(is_wanted("typescript"), "not asked for")

@@ -58,6 +58,24 @@ type AdvanceClock struct {
 	UntilIdle *bool `json:"until_idle,omitempty"`
 }
 
+// AppendLogs: Request body of `leases:log`.
+type AppendLogs struct {
+	// The output, at most 1,000 items. Items of one lease must be in order.
+	Logs []LogItem `json:"logs"`
+
+	// Id of the worker, as in its claims.
+	WorkerID string `json:"worker_id"`
+}
+
+// AppendLogsResult: Response body of `leases:log`.
+type AppendLogsResult struct {
+	// One result for each item, in request order.
+	Results []LogItemResult `json:"results"`
+
+	// Above 0 if a rate limit left some output unstored. Wait this long before the next append.
+	RetryAfterMS int64 `json:"retry_after_ms"`
+}
+
 // Approvers: Who has to approve a plan.
 type Approvers struct {
 	// The plan's author may be one of them.
@@ -168,6 +186,9 @@ type AuditRecord struct {
 	// When it was done, on the cluster's clock.
 	At time.Time `json:"at"`
 
+	// The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads.
+	Detail *string `json:"detail"`
+
 	// For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`.
 	Filter *string `json:"filter"`
 
@@ -236,6 +257,27 @@ type Backlog struct {
 
 	// Executions that are due later.
 	Waiting int64 `json:"waiting"`
+}
+
+// BackupStatus: Response body of `GET /v1/cluster/backup/status`.
+type BackupStatus struct {
+	// The age of that backup in milliseconds.
+	AgeMS *int64 `json:"age_ms"`
+
+	// Why the latest attempt failed; `null` if it succeeded.
+	Error *string `json:"error"`
+
+	// The name of that backup.
+	Name *string `json:"name"`
+
+	// The node that took that backup.
+	Node *int64 `json:"node"`
+
+	// Whether the responding node's configuration has a backup schedule.
+	Scheduled bool `json:"scheduled"`
+
+	// When the last good scheduled backup was taken; `null` if there is none.
+	SucceededAt *time.Time `json:"succeeded_at"`
 }
 
 // BlockedBy: What holds a step back.
@@ -453,6 +495,84 @@ type ChangeWindow struct {
 	TimeZone *string `json:"time_zone,omitempty"`
 }
 
+// Channel: A named destination for a tenant's notifications. In `url`, `key`, `password`, `headers` and `body`,
+// `${NAME}` is replaced by the secret of that name. Responses include those fields only if the token may see
+// payloads.
+type Channel struct {
+	// For `webhook`: a JSON template for the request body. In its strings, `{{title}}`, `{{text}}`, `{{event}}`,
+	// `{{name}}`, `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}` and `{{at}}` are replaced. A
+	// template that is a single string is sent as text. Without a template, the body is an object with those fields.
+	Body json.RawMessage `json:"body,omitempty"`
+
+	// The channel's name. In a request, it must match the path.
+	Channel *string `json:"channel,omitempty"`
+
+	// For `email`: the sender's address, which is required.
+	From *string `json:"from,omitempty"`
+
+	// For `webhook`: request headers.
+	Headers map[string]string `json:"headers,omitempty"`
+
+	// For `pagerduty`: the integration key, which is required. For `ntfy`: an access token.
+	Key *string `json:"key,omitempty"`
+
+	// How many of the job's last log lines a message includes. Default: 10.
+	LogLines *int64 `json:"log_lines,omitempty"`
+
+	// For `email`: the password on the mail server.
+	Password *string `json:"password,omitempty"`
+
+	// Changes with each edit. Send it back to detect a concurrent edit.
+	Revision *string `json:"revision,omitempty"`
+
+	// For `webhook`: the name of the secret that signs the request (Standard Webhooks).
+	Sign *string `json:"sign,omitempty"`
+
+	// Set by the server.
+	Status *ChannelStatus `json:"status,omitempty"`
+
+	// For `email`: the recipients' addresses, which are required.
+	To []string `json:"to,omitempty"`
+
+	// Required: `slack`, `discord`, `teams`, `pagerduty`, `ntfy`, `email` or `webhook`.
+	Type *string `json:"type,omitempty"`
+
+	// The webhook URL, the URL of the ntfy topic, or the mail server: `smtps://HOST` for TLS, `smtp://HOST` for
+	// STARTTLS, or `smtp+insecure://HOST` for an unencrypted local relay. The whole URL can be one secret. Required
+	// except for `pagerduty`, where the default is the Events API v2 in the US region.
+	URL *string `json:"url,omitempty"`
+
+	// For `email`: the user name on the mail server.
+	Username *string `json:"username,omitempty"`
+}
+
+// ChannelStatus: Whether a channel delivers.
+type ChannelStatus struct {
+	// When the channel last delivered a message.
+	DeliveredAt *time.Time `json:"delivered_at"`
+
+	// The latest error, while deliveries fail.
+	Error *string `json:"error"`
+
+	// Since when deliveries fail. `null`: the latest attempt did not fail.
+	FailingSince *time.Time `json:"failing_since"`
+
+	// Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists.
+	Warnings []Warning `json:"warnings"`
+}
+
+// ChannelTest: The result of sending a test message.
+type ChannelTest struct {
+	// Whether the service accepted the message.
+	Delivered bool `json:"delivered"`
+
+	// Why the message was not delivered.
+	Error *string `json:"error"`
+
+	// The execution that sent the message.
+	ExecutionID string `json:"execution_id"`
+}
+
 // ChildPlan: Up to 1,000 changes of a larger plan.
 type ChildPlan struct {
 	// Those that are carried out.
@@ -476,6 +596,10 @@ type Claim struct {
 
 	// Length of each lease: 1 s to 24 h.
 	LeaseMS *int64 `json:"lease_ms,omitempty"`
+
+	// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+	// exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+	Logs []LogItem `json:"logs,omitempty"`
 
 	// Maximum number of leases to return, up to 1,000.
 	Max *int64 `json:"max,omitempty"`
@@ -509,6 +633,9 @@ type Claim struct {
 
 // ClaimResult: The response to a claim.
 type ClaimResult struct {
+	// Whether the cluster stores logs. It does once all nodes are upgraded.
+	AcceptsLogs bool `json:"accepts_logs"`
+
 	// An operator is draining this worker: it should stop claiming, finish its work and sign off.
 	Drain bool `json:"drain"`
 
@@ -619,6 +746,18 @@ type ClusterLimits struct {
 	Tenants int64 `json:"tenants"`
 }
 
+// CollectionSummary: The health of one collection.
+type CollectionSummary struct {
+	// Age of the oldest drift that is not ignored.
+	DriftAgeMS int64 `json:"drift_age_ms"`
+
+	// Number of resources by `health`. States without resources are omitted.
+	Resources map[string]int64 `json:"resources"`
+
+	// Ids of the plans that are partly applied and have made no progress for 10 seconds.
+	UnfinishedPlans []string `json:"unfinished_plans"`
+}
+
 // CompleteItem: One lease whose work is done, with its result.
 type CompleteItem struct {
 	// The lease's attempt number.
@@ -639,13 +778,18 @@ type CompleteLeases struct {
 	// The completed leases, at most 1,000; each has its own result.
 	Leases []CompleteItem `json:"leases"`
 
+	// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+	// exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+	Logs []LogItem `json:"logs,omitempty"`
+
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
 }
 
 // Concern: A problem that needs attention.
 type Concern struct {
-	// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `awaiting_approval`, or a sync state.
+	// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a
+	// sync state.
 	Condition string `json:"condition"`
 
 	// How many executions, resources or plans it is about, where that is known; else 0.
@@ -654,7 +798,7 @@ type Concern struct {
 	// A human-readable description.
 	Detail string `json:"detail"`
 
-	// Name of the group, schedule, queue, operation or provider; empty for the cluster.
+	// Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself.
 	ID string `json:"id"`
 
 	// The kind of thing that `id` names.
@@ -689,6 +833,9 @@ type ControlSummary struct {
 
 	// How long the oldest of these steps has been due.
 	BacklogAgeMS int64 `json:"backlog_age_ms"`
+
+	// The counts of each collection, by its name.
+	Collections map[string]CollectionSummary `json:"collections"`
 
 	// Plans of the last hour that are denied, and operations that are, by rule.
 	Denials map[string]int64 `json:"denials"`
@@ -780,11 +927,18 @@ type CreateRollback struct {
 
 // CreateToken: Request body of `POST /v1/tokens` and of `:mint`.
 type CreateToken struct {
+	// For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in
+	// `*`. `null` means none, or the parent's collections.
+	Collections []string `json:"collections,omitempty"`
+
 	// From 1s to 3650d.
 	ExpiresIn *Span `json:"expires_in,omitempty"`
 
 	// Show payloads, results, progress and errors to its holder (default: no).
 	Payloads *bool `json:"payloads,omitempty"`
+
+	// External providers that the token can use in those collections, in the same format.
+	Providers []string `json:"providers,omitempty"`
 
 	// Queues that the token can access, in the same format as `tenants`.
 	Queues []string `json:"queues,omitempty"`
@@ -962,6 +1116,12 @@ type DSTOverlap string
 const DSTOverlapFirst DSTOverlap = "first"
 const DSTOverlapSecond DSTOverlap = "second"
 const DSTOverlapBoth DSTOverlap = "both"
+
+// ExchangeJwt: Request body of `POST /v1/sso:exchange`.
+type ExchangeJwt struct {
+	// A signed JWT from an issuer that `oidc.machines` trusts.
+	Jwt *string `json:"jwt,omitempty"`
+}
 
 // Execution: One run of a job, including its retries.
 type Execution struct {
@@ -1223,6 +1383,10 @@ type FailLeases struct {
 	// The failed leases, at most 1,000; each has its own result.
 	Leases []FailItem `json:"leases"`
 
+	// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+	// exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+	Logs []LogItem `json:"logs,omitempty"`
+
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
 }
@@ -1331,6 +1495,15 @@ const FinalReasonTotalTimeout FinalReason = "total_timeout"
 const FinalReasonRemoved FinalReason = "removed"
 const FinalReasonDependencyUnmet FinalReason = "dependency_unmet"
 
+// FixDrift: Request body of `POST /v1/drift:fix`.
+type FixDrift struct {
+	// The collection to repair.
+	Collection string `json:"collection"`
+
+	// Repair only the resources at this provider.
+	Provider *string `json:"provider,omitempty"`
+}
+
 // Forecast: Response body of `/v1/forecast`: occurrences by minute.
 type Forecast struct {
 	// The schedules with the most occurrences in these minutes; at most 100.
@@ -1437,6 +1610,17 @@ type HTTPCall struct {
 	URL *string `json:"url,omitempty"`
 }
 
+// IndexedLabels: The labels that a tenant indexes. Listing executions by `label=NAME=VALUE` uses the index of that
+// label instead of a scan.
+type IndexedLabels struct {
+	// The labels for which existing executions are still being indexed. Searches by these labels still scan. Default:
+	// `[]`.
+	Building []string `json:"building,omitempty"`
+
+	// Names of up to 4 labels. An empty list removes all of the tenant's indexes. Default: `[]`.
+	Labels []string `json:"labels,omitempty"`
+}
+
 // ItemStatus: The result of one item in a batch.
 type ItemStatus struct {
 	// The error if the item was rejected, otherwise `null`.
@@ -1444,6 +1628,24 @@ type ItemStatus struct {
 
 	// The HTTP status that the same request would have got alone.
 	Status int64 `json:"status"`
+}
+
+// JobRuns: What a provider's run history says about one job. Times are by the provider's clock.
+type JobRuns struct {
+	// That run's error, if it failed.
+	Error *string `json:"error,omitempty"`
+
+	// When that run finished.
+	FinishedAt *time.Time `json:"finished_at,omitempty"`
+
+	// Whether a run is in progress.
+	Running *bool `json:"running,omitempty"`
+
+	// When the latest run started.
+	StartedAt *time.Time `json:"started_at,omitempty"`
+
+	// Whether the latest finished run succeeded. `null`: no run has finished.
+	Succeeded *bool `json:"succeeded,omitempty"`
 }
 
 // KeyLimits: Limits of a concurrency key, over all queues of a tenant.
@@ -1642,6 +1844,83 @@ type LinkedRecord struct {
 	Target string `json:"target"`
 }
 
+// LogEntry: Consecutive output of one attempt. It need not end at the end of a line.
+type LogEntry struct {
+	// Number of the attempt.
+	Attempt int64 `json:"attempt"`
+
+	// Bytes that were dropped directly before this entry, because of a size or rate limit.
+	DroppedBytes int64 `json:"dropped_bytes"`
+
+	// Position in the output of its lease, in bytes.
+	Offset int64 `json:"offset"`
+
+	// The output, safe for a terminal: it has no control characters except newline, tab and colour codes. It is not
+	// escaped for HTML.
+	Text string `json:"text"`
+}
+
+// LogItem: Output of a job. Each lease has one log, in which stdout and stderr are merged.
+type LogItem struct {
+	// The lease's attempt number.
+	Attempt int64 `json:"attempt"`
+
+	// The output in base64, for any bytes.
+	Data *string `json:"data,omitempty"`
+
+	// The lease's execution id.
+	ExecutionID string `json:"execution_id"`
+
+	// The lease's fencing token. If that lease has ended, nothing is stored.
+	FencingToken int64 `json:"fencing_token"`
+
+	// Bytes that the job wrote under this lease before this item. The server ignores bytes that it already has, and
+	// shows skipped bytes as dropped.
+	Offset int64 `json:"offset"`
+
+	// The output as text. Give either `text` or `data`.
+	Text *string `json:"text,omitempty"`
+}
+
+// LogItemResult: The result of one item of `leases:log`.
+type LogItemResult struct {
+	// Number of the attempt, from the request.
+	Attempt int64 `json:"attempt"`
+
+	// Id of the execution, from the request.
+	ExecutionID string `json:"execution_id"`
+
+	// Fencing token, from the request.
+	FencingToken int64 `json:"fencing_token"`
+
+	// Output before this offset need not be sent again; 0 if nothing of the item was accepted.
+	NextOffset int64 `json:"next_offset"`
+
+	// Whether the lease is still live.
+	Status ReportStatus `json:"status"`
+}
+
+// LogLimit: How much of each attempt's log a queue keeps.
+type LogLimit struct {
+	// A longer log keeps its start and its end. 0 turns logs off; `null` means the default, 1 MiB.
+	MaxBytes *int64 `json:"max_bytes,omitempty"`
+}
+
+// LogPage: A page of an execution's log.
+type LogPage struct {
+	// The output, in order.
+	Entries []LogEntry `json:"entries"`
+
+	// The log is complete: nothing will follow this page.
+	Finished bool `json:"finished"`
+
+	// More output can be read now.
+	More bool `json:"more"`
+
+	// Where the next page starts. It is valid on every node.
+	NextCursor string `json:"next_cursor"`
+}
+
 // LostReason: Why the lease named in a request has ended.
 type LostReason string
 
@@ -1676,10 +1955,11 @@ type Manifest struct {
 	// At a provider: members of `spec` in which a difference is no drift.
 	IgnoreFields []string `json:"ignore_fields,omitempty"`
 
-	// What it describes.
+	// What it describes. A request may also say `Channel`. In responses, a channel has no `kind`, and its `name` is
+	// `Channel/tenant/name`; requests may use that form too.
 	Kind *ResourceKind `json:"kind"`
 
-	// `tenant/name` for a schedule or a calendar.
+	// `tenant/name` for a schedule, a calendar or a channel.
 	Name string `json:"name"`
 
 	// A prune stops managing it instead of deleting it.
@@ -1849,16 +2129,20 @@ type Notify struct {
 	// From 0s to 30d.
 	AtMostEvery *Span `json:"at_most_every,omitempty"`
 
+	// Names of the channels to notify. They belong to the job's tenant.
+	Channels []string `json:"channels,omitempty"`
+
 	// An HTTP request for a node to send with the event as its body, instead of `kind`. Omitted in the basic view.
 	HTTP *HTTPCall `json:"http,omitempty"`
 
-	// The kind of the notification executions. Default: `notice`.
+	// The kind of the notification executions for your own worker. Default without `channels` and `http`: `notice`.
 	Kind *string `json:"kind,omitempty"`
 
-	// Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired) and `succeeded`. Schedules also have
-	// `skipped`, `paused_itself` and `not_succeeded_within:2h` (with any duration). Circuit breakers have
-	// `brake_engaged` and `brake_released`. With `http`, the default is `failed`, or `brake_engaged` for a circuit
-	// breaker.
+	// Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`,
+	// `running_longer_than:1h` (with any duration) and `recovered` (the first success after a notification about a
+	// problem). Schedules also have `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have
+	// `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`, or both events of
+	// a circuit breaker. With only `http`, it is the first of those.
 	On []string `json:"on,omitempty"`
 
 	// The queue for the notifications.
@@ -2105,6 +2389,27 @@ type OperationObstacle struct {
 	Detail string `json:"detail"`
 }
 
+// OperationRecord: A current or earlier operation of a schedule at a provider.
+type OperationRecord struct {
+	// The author of its plan, the person who requested the repair, or `automatic repair`.
+	Author string `json:"author"`
+
+	// When the operation started.
+	CreatedAt time.Time `json:"created_at"`
+
+	// A unique id that is never reused.
+	OperationID string `json:"operation_id"`
+
+	// Why the operation was started.
+	Purpose StepPurpose `json:"purpose"`
+
+	// The version that the operation applies.
+	ResourceVersion int64 `json:"resource_version"`
+
+	// Its status. An operation that was replaced before it ended is `cancelled`.
+	Status StepStatus `json:"status"`
+}
+
 // OperationState: The state of an operation.
 type OperationState string
 
@@ -2242,6 +2547,11 @@ type Plan struct {
 	// The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off.
 	// Present only in the response that creates the plan.
 	Kept []string `json:"kept"`
+
+	// For a plan whose `status` is `succeeded`, the state of the resources that it was the last to change: `healthy`,
+	// `pending` (providers are still being updated), `partial` (some are not healthy) or `failed` (none is healthy).
+	// `null` for other plans, and if later plans have changed all of its resources.
+	Outcome *string `json:"outcome,omitempty"`
 
 	// SHA-256 of what it does.
 	PlanHash string `json:"plan_hash"`
@@ -2396,6 +2706,9 @@ type PolicyRules struct {
 	// Fields that must be set to something other than their default, such as `spec.labels.team`.
 	Require []string `json:"require,omitempty"`
 
+	// Applies a plan's changes at providers in waves, and stops the plan when too many fail.
+	Waves *PolicyWaves `json:"waves,omitempty"`
+
 	// Changes are applied only while one of them is open.
 	Windows []ChangeWindow `json:"windows,omitempty"`
 }
@@ -2416,6 +2729,9 @@ type PolicyScope struct {
 
 	// Labels of a schedule, each with a glob of its value.
 	Labels map[string]string `json:"labels,omitempty"`
+
+	// Kinds of changes: `delete`, `move`, `repair` (restores the stored version), or `apply` (any other change).
+	Operations []StepPurpose `json:"operations,omitempty"`
 
 	// Globs of a manifest's `provider`.
 	Providers []string `json:"providers,omitempty"`
@@ -2469,6 +2785,18 @@ type PolicyVersion struct {
 
 	// The version of its resource.
 	Version int64 `json:"version"`
+}
+
+// PolicyWaves: A rollout in waves. Each wave starts when the providers have finished the previous one.
+type PolicyWaves struct {
+	// Number of changes in the first wave. Default: 1.
+	First *int64 `json:"first,omitempty"`
+
+	// The plan stops when more changes than this have failed, or when all of its first wave has. Default: 0.
+	MaxFailures *int64 `json:"max_failures,omitempty"`
+
+	// Number of changes in each later wave. Default: all remaining changes.
+	Size *int64 `json:"size,omitempty"`
 }
 
 // Preference: Reserves an execution for preferred workers for a time after each attempt is due. After that, any
@@ -2657,6 +2985,10 @@ type ProviderJob struct {
 
 	// Why the provider will not run it.
 	Problem *string `json:"problem,omitempty"`
+
+	// The job's run history. Send `{}` if the job has not run yet, and `null` if the provider keeps no history. Always
+	// `null` in responses.
+	Runs *JobRuns `json:"runs,omitempty"`
 
 	// The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read
 	// payloads.
@@ -2885,6 +3217,16 @@ type ReconciliationCheckpoint struct {
 	UpdatedAt *time.Time `json:"updated_at"`
 }
 
+// RedeemCode: Request body of `POST /v1/sso:redeem`.
+type RedeemCode struct {
+	// The authorization code from the identity provider.
+	Code *string `json:"code,omitempty"`
+
+	// The PKCE code verifier. The request's `nonce` must have been the base64url SHA-256 hash of `nonce:` and this
+	// value.
+	CodeVerifier *string `json:"code_verifier,omitempty"`
+}
+
 // ReleaseItem: One lease to release. It does not count as an attempt.
 type ReleaseItem struct {
 	// The lease's attempt number.
@@ -2907,6 +3249,10 @@ type ReleaseItem struct {
 type ReleaseLeases struct {
 	// The leases to release, at most 1,000; each has its own result.
 	Leases []ReleaseItem `json:"leases"`
+
+	// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+	// exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+	Logs []LogItem `json:"logs,omitempty"`
 
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
@@ -2993,6 +3339,10 @@ type ReportItem struct {
 type ReportLeases struct {
 	// The outcomes of the leases, at most 1,000; each has its own result.
 	Leases []ReportItem `json:"leases"`
+
+	// The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+	// exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+	Logs []LogItem `json:"logs,omitempty"`
 
 	// Id of the worker, as in its claims.
 	WorkerID string `json:"worker_id"`
@@ -3092,6 +3442,10 @@ type ResourceHealth struct {
 	// It was observed within three scan periods.
 	Fresh bool `json:"fresh"`
 
+	// The resource's overall state. Only `in_sync` is healthy. It equals `sync`, unless the job matches its manifest
+	// and is `failing`, `not_running` or `paused`.
+	Health string `json:"health"`
+
 	// What was last seen at the provider; `null` for this scheduler's own objects.
 	Observed *ReconciliationCheckpoint `json:"observed"`
 
@@ -3109,6 +3463,9 @@ type ResourceHealth struct {
 
 	// Kind and name, such as `Schedule/billing/close-day`.
 	Resource string `json:"resource"`
+
+	// Why the job is `failing` or `not_running`. It includes the run's error if the token can read payloads.
+	RunProblem *string `json:"run_problem"`
 
 	// SHA-256 of the desired state.
 	SpecHash string `json:"spec_hash"`
@@ -3834,6 +4191,16 @@ const SkipReasonSuperseded SkipReason = "superseded"
 // months. A day is 24 hours.
 type Span string
 
+// SsoProvider: Where people sign in.
+type SsoProvider struct {
+	// The URL to open in a browser. Append the parameters `state`, `nonce`, `code_challenge` and
+	// `code_challenge_method=S256`.
+	AuthorizationURL string `json:"authorization_url"`
+
+	// The URL of the OpenID Connect issuer.
+	Issuer string `json:"issuer"`
+}
+
 // SteerOperation: Request body of `:pause`, `:resume` and `:abort` of an operation; optional.
 type SteerOperation struct {
 	// An optional human-readable reason, at most 1 KiB.
@@ -3923,6 +4290,10 @@ type SubmitBatch struct {
 
 	// The submissions, at most 1,000.
 	Items []SubmitExecution `json:"items"`
+
+	// One W3C trace context or `null` for each item. It replaces the request's `traceparent` header for that item. An
+	// invalid one is ignored.
+	Traceparents []*string `json:"traceparents,omitempty"`
 }
 
 // SubmitBatchResult: Response body of `executions:batch`.
@@ -4009,7 +4380,7 @@ type SubmitExecution struct {
 
 // SubmitResult: The result of one submission in a batch.
 type SubmitResult struct {
-	// The execution's `ETag`. Present together with `execution`.
+	// The execution's `ETag`. Present together with `execution` or `like_previous`.
 	Etag *string `json:"etag,omitempty"`
 
 	// The response body that the item would have received alone. Present only with `Prefer: return=representation`.
@@ -4017,6 +4388,10 @@ type SubmitResult struct {
 
 	// Id of the new or existing execution; `null` if the item was rejected.
 	ExecutionID *string `json:"execution_id"`
+
+	// Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution
+	// equals that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
+	LikePrevious *bool `json:"like_previous,omitempty"`
 
 	// `created`, `existing` or `replaced`; `null` if the item was rejected.
 	Outcome *string `json:"outcome"`
@@ -4190,6 +4565,10 @@ type Timeouts struct {
 
 // Token: An API token, without its secret.
 type Token struct {
+	// For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in
+	// `*`. `null` means none, or the parent's collections.
+	Collections []string `json:"collections"`
+
 	// When it was created.
 	CreatedAt *time.Time `json:"created_at"`
 
@@ -4204,6 +4583,9 @@ type Token struct {
 
 	// Whether the token can read payloads, results, progress and errors.
 	Payloads bool `json:"payloads"`
+
+	// External providers that the token can use in those collections, in the same format.
+	Providers []string `json:"providers"`
 
 	// Queues that the token can access, in the same format as `tenants`; `null` means all.
 	Queues []string `json:"queues"`
@@ -4493,6 +4875,19 @@ func (c Calls) GetCluster(ctx context.Context, options *GetClusterOptions) (*Clu
 	return fetch[Cluster](ctx, c, "GET", "/v1/cluster", nil, options)
 }
 
+// GetBackupStatusOptions has the optional parameters of [Calls.GetBackupStatus].
+type GetBackupStatusOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetBackupStatus sends GET /v1/cluster/backup/status. Shows the last good scheduled backup, and why the latest
+// attempt failed.
+func (c Calls) GetBackupStatus(ctx context.Context, options *GetBackupStatusOptions) (*BackupStatus, error) {
+	return fetch[BackupStatus](ctx, c, "GET", "/v1/cluster/backup/status", nil, options)
+}
+
 // AddMemberOptions has the optional parameters of [Calls.AddMember].
 type AddMemberOptions struct {
 	DryRun bool `query:"dry_run"`
@@ -4633,6 +5028,19 @@ type ListDriftOptions struct {
 // ListDrift sends GET /v1/drift. Lists the health of resources.
 func (c Calls) ListDrift(ctx context.Context, options *ListDriftOptions) (*Page[ResourceHealth], error) {
 	return fetch[Page[ResourceHealth]](ctx, c, "GET", "/v1/drift", nil, options)
+}
+
+// FixDriftOptions has the optional parameters of [Calls.FixDrift].
+type FixDriftOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+}
+
+// FixDrift sends POST /v1/drift:fix. Creates a plan that repairs the drifted and failed resources of a collection.
+// Quarantined resources are left out.
+func (c Calls) FixDrift(ctx context.Context, body FixDrift, options *FixDriftOptions) (*Plan, error) {
+	return fetch[Plan](ctx, c, "POST", "/v1/drift:fix", body, options)
 }
 
 // GetControlSummaryOptions has the optional parameters of [Calls.GetControlSummary].
@@ -4846,6 +5254,16 @@ type FailLeasesOptions struct {
 // FailLeases sends POST /v1/leases:fail. Reports failure.
 func (c Calls) FailLeases(ctx context.Context, body FailLeases, options *FailLeasesOptions) (*ReportResults, error) {
 	return fetch[ReportResults](ctx, c, "POST", "/v1/leases:fail", body, options)
+}
+
+// AppendLogsOptions has the optional parameters of [Calls.AppendLogs].
+type AppendLogsOptions struct {
+	DryRun bool `query:"dry_run"`
+}
+
+// AppendLogs sends POST /v1/leases:log. Appends output to the logs of running jobs. It does not renew their leases.
+func (c Calls) AppendLogs(ctx context.Context, body AppendLogs, options *AppendLogsOptions) (*AppendLogsResult, error) {
+	return fetch[AppendLogsResult](ctx, c, "POST", "/v1/leases:log", body, options)
 }
 
 // ReleaseLeasesOptions has the optional parameters of [Calls.ReleaseLeases].
@@ -5089,9 +5507,23 @@ type RejectPlanOptions struct {
 	Reason string `query:"reason"`
 }
 
-// RejectPlan sends POST /v1/plans/{plan}:reject. Rejects a plan. Changes already applied are not undone.
+// RejectPlan sends POST /v1/plans/{plan}:reject. Rejects a plan until it is reopened, also if its changes are
+// planned again. Changes already applied are not undone.
 func (c Calls) RejectPlan(ctx context.Context, planID string, body PlanDecision, options *RejectPlanOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", at("/v1/plans/%s:reject", planID), body, options)
+}
+
+// ReopenPlanOptions has the optional parameters of [Calls.ReopenPlan].
+type ReopenPlanOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+}
+
+// ReopenPlan sends POST /v1/plans/{plan}:reopen. Lifts the rejection of a plan, or lets a plan continue that a
+// failed wave has stopped.
+func (c Calls) ReopenPlan(ctx context.Context, planID string, body PlanDecision, options *ReopenPlanOptions) (*Plan, error) {
+	return fetch[Plan](ctx, c, "POST", at("/v1/plans/%s:reopen", planID), body, options)
 }
 
 // CreateRollbackOptions has the optional parameters of [Calls.CreateRollback].
@@ -5287,6 +5719,62 @@ func (c Calls) ClaimFromQueue(ctx context.Context, queueID string, body Claim, o
 	return fetch[ClaimResult](ctx, c, "POST", at("/v1/queues/%s/leases:claim", queueID), body, options)
 }
 
+// GetLogLimitOptions has the optional parameters of [Calls.GetLogLimit].
+type GetLogLimitOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetLogLimit sends GET /v1/queues/{queue}/log-limit. Reads how much of each attempt's log a queue keeps.
+func (c Calls) GetLogLimit(ctx context.Context, queueID string, options *GetLogLimitOptions) (*LogLimit, error) {
+	return fetch[LogLimit](ctx, c, "GET", at("/v1/queues/%s/log-limit", queueID), nil, options)
+}
+
+// PutLogLimitOptions has the optional parameters of [Calls.PutLogLimit].
+type PutLogLimitOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// PutLogLimit sends PUT /v1/queues/{queue}/log-limit. Sets how much of each attempt's log a queue keeps; `{}`
+// restores the default.
+func (c Calls) PutLogLimit(ctx context.Context, queueID string, body LogLimit, options *PutLogLimitOptions) (*LogLimit, error) {
+	return fetch[LogLimit](ctx, c, "PUT", at("/v1/queues/%s/log-limit", queueID), body, options)
+}
+
+// GetQueueNotifyOptions has the optional parameters of [Calls.GetQueueNotify].
+type GetQueueNotifyOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetQueueNotify sends GET /v1/queues/{queue}/notify. Reads the notification settings of a queue.
+func (c Calls) GetQueueNotify(ctx context.Context, queueID string, options *GetQueueNotifyOptions) (*Notify, error) {
+	return fetch[Notify](ctx, c, "GET", at("/v1/queues/%s/notify", queueID), nil, options)
+}
+
+// PutQueueNotifyOptions has the optional parameters of [Calls.PutQueueNotify].
+type PutQueueNotifyOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// PutQueueNotify sends PUT /v1/queues/{queue}/notify. Names the channels that hear about all jobs in a queue; `{}`
+// removes them. Each job uses its own tenant's channels.
+func (c Calls) PutQueueNotify(ctx context.Context, queueID string, body Notify, options *PutQueueNotifyOptions) (*Notify, error) {
+	return fetch[Notify](ctx, c, "PUT", at("/v1/queues/%s/notify", queueID), body, options)
+}
+
 // ReportScanOptions has the optional parameters of [Calls.ReportScan].
 type ReportScanOptions struct {
 	DryRun bool `query:"dry_run"`
@@ -5296,6 +5784,17 @@ type ReportScanOptions struct {
 // provider's jobs.
 func (c Calls) ReportScan(ctx context.Context, queueID string, body ScanReport, options *ReportScanOptions) (*ScanAnswer, error) {
 	return fetch[ScanAnswer](ctx, c, "POST", at("/v1/queues/%s/scans:report", queueID), body, options)
+}
+
+// RequestScanOptions has the optional parameters of [Calls.RequestScan].
+type RequestScanOptions struct {
+	DryRun bool `query:"dry_run"`
+}
+
+// RequestScan sends POST /v1/queues/{queue}/scans:request. Used by a provider's worker to report that jobs have
+// changed. Starts a scan, unless one is already waiting.
+func (c Calls) RequestScan(ctx context.Context, queueID string, options *RequestScanOptions) error {
+	return send(ctx, c, "POST", at("/v1/queues/%s/scans:request", queueID), nil, options, nil)
 }
 
 // QueueStatsOptions has the optional parameters of [Calls.QueueStats].
@@ -5441,9 +5940,26 @@ type ListResourceVersionsOptions struct {
 }
 
 // ListResourceVersions sends GET /v1/resources/{resource}/history. Lists the kept versions of a resource, newest
-// first.
+// first, also after it was deleted.
 func (c Calls) ListResourceVersions(ctx context.Context, resourceID string, options *ListResourceVersionsOptions) (*Page[ResourceSpec], error) {
 	return fetch[Page[ResourceSpec]](ctx, c, "GET", at("/v1/resources/%s/history", resourceID), nil, options)
+}
+
+// ListResourceOperationsOptions has the optional parameters of [Calls.ListResourceOperations].
+type ListResourceOperationsOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	PageSize int64 `query:"page_size"`
+
+	Cursor string `query:"cursor"`
+}
+
+// ListResourceOperations sends GET /v1/resources/{resource}/operations. Lists the latest operations of a schedule
+// at a provider, newest first.
+func (c Calls) ListResourceOperations(ctx context.Context, resourceID string, options *ListResourceOperationsOptions) (*Page[OperationRecord], error) {
+	return fetch[Page[OperationRecord]](ctx, c, "GET", at("/v1/resources/%s/operations", resourceID), nil, options)
 }
 
 // AcceptDriftOptions has the optional parameters of [Calls.AcceptDrift].
@@ -5488,6 +6004,34 @@ type PreviewScheduleOptions struct{}
 // PreviewSchedule sends POST /v1/schedules:preview. Previews a rule without storing it.
 func (c Calls) PreviewSchedule(ctx context.Context, body Preview, options *PreviewScheduleOptions) (*PreviewResult, error) {
 	return fetch[PreviewResult](ctx, c, "POST", "/v1/schedules:preview", body, options)
+}
+
+// GetSsoOptions has the optional parameters of [Calls.GetSso].
+type GetSsoOptions struct{}
+
+// GetSso sends GET /v1/sso. Shows where people sign in with OpenID Connect.
+func (c Calls) GetSso(ctx context.Context, options *GetSsoOptions) (*SsoProvider, error) {
+	return fetch[SsoProvider](ctx, c, "GET", "/v1/sso", nil, options)
+}
+
+// ExchangeJwtOptions has the optional parameters of [Calls.ExchangeJwt].
+type ExchangeJwtOptions struct {
+	DryRun bool `query:"dry_run"`
+}
+
+// ExchangeJwt sends POST /v1/sso:exchange. Exchanges a JWT from a trusted issuer, such as a CI system or
+// Kubernetes, for a short-lived token.
+func (c Calls) ExchangeJwt(ctx context.Context, body ExchangeJwt, options *ExchangeJwtOptions) (*NewToken, error) {
+	return fetch[NewToken](ctx, c, "POST", "/v1/sso:exchange", body, options)
+}
+
+// RedeemCodeOptions has the optional parameters of [Calls.RedeemCode].
+type RedeemCodeOptions struct{}
+
+// RedeemCode sends POST /v1/sso:redeem. Finishes a person's sign-in: redeems an authorization code for a
+// short-lived token. It has no dry run, because a code works only once.
+func (c Calls) RedeemCode(ctx context.Context, body RedeemCode, options *RedeemCodeOptions) (*NewToken, error) {
+	return fetch[NewToken](ctx, c, "POST", "/v1/sso:redeem", body, options)
 }
 
 // ListTenantsOptions has the optional parameters of [Calls.ListTenants].
@@ -5620,8 +6164,8 @@ type PutCalendarOptions struct {
 	IfNoneMatch string `header:"If-None-Match"`
 }
 
-// PutCalendar sends PUT /v1/tenants/{tenant}/calendars/{calendar}. Creates or replaces a calendar; its schedules
-// are replanned. A dry run lists what would move.
+// PutCalendar sends PUT /v1/tenants/{tenant}/calendars/{calendar}. Creates or replaces a calendar, and recomputes
+// the times of the schedules that use it. A dry run lists the times that would change.
 func (c Calls) PutCalendar(ctx context.Context, tenantID string, calendarID string, body Calendar, options *PutCalendarOptions) (*Calendar, error) {
 	return fetch[Calendar](ctx, c, "PUT", at("/v1/tenants/%s/calendars/%s", tenantID, calendarID), body, options)
 }
@@ -5641,6 +6185,88 @@ type ListCalendarGenerationsOptions struct {
 // ten definitions, newest first.
 func (c Calls) ListCalendarGenerations(ctx context.Context, tenantID string, calendarID string, options *ListCalendarGenerationsOptions) (*Page[Calendar], error) {
 	return fetch[Page[Calendar]](ctx, c, "GET", at("/v1/tenants/%s/calendars/%s/generations", tenantID, calendarID), nil, options)
+}
+
+// ListChannelsOptions has the optional parameters of [Calls.ListChannels].
+type ListChannelsOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	PageSize int64 `query:"page_size"`
+
+	Cursor string `query:"cursor"`
+}
+
+// ListChannels sends GET /v1/tenants/{tenant}/channels. Lists channels by name.
+func (c Calls) ListChannels(ctx context.Context, tenantID string, options *ListChannelsOptions) (*Page[Channel], error) {
+	return fetch[Page[Channel]](ctx, c, "GET", at("/v1/tenants/%s/channels", tenantID), nil, options)
+}
+
+// DeleteChannelOptions has the optional parameters of [Calls.DeleteChannel].
+type DeleteChannelOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+
+	IfMatch string `header:"If-Match"`
+}
+
+// DeleteChannel sends DELETE /v1/tenants/{tenant}/channels/{channel}. Deletes a channel. Jobs that still name it
+// notify only their other channels.
+func (c Calls) DeleteChannel(ctx context.Context, tenantID string, channelID string, options *DeleteChannelOptions) error {
+	return send(ctx, c, "DELETE", at("/v1/tenants/%s/channels/%s", tenantID, channelID), nil, options, nil)
+}
+
+// GetChannelOptions has the optional parameters of [Calls.GetChannel].
+type GetChannelOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetChannel sends GET /v1/tenants/{tenant}/channels/{channel}. Reads a channel, and whether it delivers.
+func (c Calls) GetChannel(ctx context.Context, tenantID string, channelID string, options *GetChannelOptions) (*Channel, error) {
+	return fetch[Channel](ctx, c, "GET", at("/v1/tenants/%s/channels/%s", tenantID, channelID), nil, options)
+}
+
+// PutChannelOptions has the optional parameters of [Calls.PutChannel].
+type PutChannelOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+
+	IfMatch string `header:"If-Match"`
+
+	IfNoneMatch string `header:"If-None-Match"`
+}
+
+// PutChannel sends PUT /v1/tenants/{tenant}/channels/{channel}. Creates or replaces a channel for notifications.
+func (c Calls) PutChannel(ctx context.Context, tenantID string, channelID string, body Channel, options *PutChannelOptions) (*Channel, error) {
+	return fetch[Channel](ctx, c, "PUT", at("/v1/tenants/%s/channels/%s", tenantID, channelID), body, options)
+}
+
+// TestChannelOptions has the optional parameters of [Calls.TestChannel].
+type TestChannelOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// TestChannel sends POST /v1/tenants/{tenant}/channels/{channel}:test. Sends a test message and waits for the
+// result. A dry run sends nothing.
+func (c Calls) TestChannel(ctx context.Context, tenantID string, channelID string, options *TestChannelOptions) (*ChannelTest, error) {
+	return fetch[ChannelTest](ctx, c, "POST", at("/v1/tenants/%s/channels/%s:test", tenantID, channelID), nil, options)
 }
 
 // ListDeadLettersOptions has the optional parameters of [Calls.ListDeadLetters].
@@ -5676,6 +6302,8 @@ type ListDeadLettersOptions struct {
 	FinishedTo time.Time `query:"finished_to"`
 
 	Prefix string `query:"prefix"`
+
+	Contains string `query:"contains"`
 }
 
 // ListDeadLetters sends GET /v1/tenants/{tenant}/dead-letters. Lists dead letters.
@@ -5760,6 +6388,8 @@ type ListExecutionsOptions struct {
 
 	Prefix string `query:"prefix"`
 
+	Contains string `query:"contains"`
+
 	State string `query:"state"`
 }
 
@@ -5817,6 +6447,27 @@ func (c Calls) GetExecution(ctx context.Context, tenantID string, executionID st
 	return fetch[Execution](ctx, c, "GET", at("/v1/tenants/%s/executions/%s", tenantID, executionID), nil, options)
 }
 
+// GetExecutionLogsOptions has the optional parameters of [Calls.GetExecutionLogs].
+type GetExecutionLogsOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	Attempt string `query:"attempt"`
+
+	Cursor string `query:"cursor"`
+
+	TailBytes int64 `query:"tail_bytes"`
+
+	WaitMS int64 `query:"wait_ms"`
+}
+
+// GetExecutionLogs sends GET /v1/tenants/{tenant}/executions/{execution}/logs. Reads a page of an execution's log,
+// or waits for more. The token must be able to see payloads.
+func (c Calls) GetExecutionLogs(ctx context.Context, tenantID string, executionID string, options *GetExecutionLogsOptions) (*LogPage, error) {
+	return fetch[LogPage](ctx, c, "GET", at("/v1/tenants/%s/executions/%s/logs", tenantID, executionID), nil, options)
+}
+
 // CancelExecutionOptions has the optional parameters of [Calls.CancelExecution].
 type CancelExecutionOptions struct {
 	DryRun bool `query:"dry_run"`
@@ -5838,7 +6489,7 @@ func (c Calls) CancelExecution(ctx context.Context, tenantID string, executionID
 type ExplainExecutionOptions struct{}
 
 // ExplainExecution sends GET /v1/tenants/{tenant}/executions/{execution}:explain. Explains what an execution is
-// waiting for: each gate, who closed it and when, and when it opens.
+// waiting for: each pause or limit that blocks it, who set it, and when it ends.
 func (c Calls) ExplainExecution(ctx context.Context, tenantID string, executionID string, options *ExplainExecutionOptions) (*Explanation, error) {
 	return fetch[Explanation](ctx, c, "GET", at("/v1/tenants/%s/executions/%s:explain", tenantID, executionID), nil, options)
 }
@@ -5853,7 +6504,7 @@ type ReplayExecutionOptions struct {
 }
 
 // ReplayExecution sends POST /v1/tenants/{tenant}/executions/{execution}:replay. Runs a dead letter again, as a new
-// execution with the same payload and settings.
+// execution with the same payload and settings. With `force`, it runs any finished execution again.
 func (c Calls) ReplayExecution(ctx context.Context, tenantID string, executionID string, body *Replay, options *ReplayExecutionOptions) (*Execution, error) {
 	return fetch[Execution](ctx, c, "POST", at("/v1/tenants/%s/executions/%s:replay", tenantID, executionID), body, options)
 }
@@ -5909,6 +6560,33 @@ type SubmitExecutionsOptions struct {
 // accepted or rejected on its own.
 func (c Calls) SubmitExecutions(ctx context.Context, tenantID string, body SubmitBatch, options *SubmitExecutionsOptions) (*SubmitBatchResult, error) {
 	return fetch[SubmitBatchResult](ctx, c, "POST", at("/v1/tenants/%s/executions:batch", tenantID), body, options)
+}
+
+// GetIndexedLabelsOptions has the optional parameters of [Calls.GetIndexedLabels].
+type GetIndexedLabelsOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetIndexedLabels sends GET /v1/tenants/{tenant}/indexed-labels. Shows the labels that a tenant indexes.
+func (c Calls) GetIndexedLabels(ctx context.Context, tenantID string, options *GetIndexedLabelsOptions) (*IndexedLabels, error) {
+	return fetch[IndexedLabels](ctx, c, "GET", at("/v1/tenants/%s/indexed-labels", tenantID), nil, options)
+}
+
+// PutIndexedLabelsOptions has the optional parameters of [Calls.PutIndexedLabels].
+type PutIndexedLabelsOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// PutIndexedLabels sends PUT /v1/tenants/{tenant}/indexed-labels. Sets the labels that are indexed for fast
+// searches. Existing executions are indexed in the background.
+func (c Calls) PutIndexedLabels(ctx context.Context, tenantID string, body IndexedLabels, options *PutIndexedLabelsOptions) (*IndexedLabels, error) {
+	return fetch[IndexedLabels](ctx, c, "PUT", at("/v1/tenants/%s/indexed-labels", tenantID), body, options)
 }
 
 // ListKeysOptions has the optional parameters of [Calls.ListKeys].
@@ -6036,6 +6714,35 @@ type ResumeKeyOptions struct {
 // ResumeKey sends POST /v1/tenants/{tenant}/keys/{key}:resume. Grants it again.
 func (c Calls) ResumeKey(ctx context.Context, tenantID string, keyID string, body *Pause, options *ResumeKeyOptions) (*KeyLimits, error) {
 	return fetch[KeyLimits](ctx, c, "POST", at("/v1/tenants/%s/keys/%s:resume", tenantID, keyID), body, options)
+}
+
+// GetTenantNotifyOptions has the optional parameters of [Calls.GetTenantNotify].
+type GetTenantNotifyOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetTenantNotify sends GET /v1/tenants/{tenant}/notify. Reads the notification settings of a tenant.
+func (c Calls) GetTenantNotify(ctx context.Context, tenantID string, options *GetTenantNotifyOptions) (*Notify, error) {
+	return fetch[Notify](ctx, c, "GET", at("/v1/tenants/%s/notify", tenantID), nil, options)
+}
+
+// PutTenantNotifyOptions has the optional parameters of [Calls.PutTenantNotify].
+type PutTenantNotifyOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	Force bool `query:"force"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// PutTenantNotify sends PUT /v1/tenants/{tenant}/notify. Names the channels that hear about all jobs of a tenant;
+// `{}` removes them.
+func (c Calls) PutTenantNotify(ctx context.Context, tenantID string, body Notify, options *PutTenantNotifyOptions) (*Notify, error) {
+	return fetch[Notify](ctx, c, "PUT", at("/v1/tenants/%s/notify", tenantID), body, options)
 }
 
 // ListSchedulesOptions has the optional parameters of [Calls.ListSchedules].
@@ -6504,8 +7211,8 @@ type PutTzdataOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutTzdata sends PUT /v1/tzdata. Activates zone data on all nodes; schedules are replanned. A dry run lists what
-// would move.
+// PutTzdata sends PUT /v1/tzdata. Activates time zone data on all nodes, and recomputes the times of schedules. A
+// dry run lists the times that would change.
 func (c Calls) PutTzdata(ctx context.Context, body PutTzdata, options *PutTzdataOptions) (*Tzdata, error) {
 	return fetch[Tzdata](ctx, c, "PUT", "/v1/tzdata", body, options)
 }
@@ -6517,6 +7224,8 @@ type ListUpcomingOptions struct {
 	MinIndex int64 `query:"min_index"`
 
 	Count int64 `query:"count"`
+
+	Tenant string `query:"tenant"`
 }
 
 // ListUpcoming sends GET /v1/upcoming. Lists upcoming occurrences, by time.

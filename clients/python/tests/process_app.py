@@ -47,3 +47,9 @@ def cooperate():
     note("cooperate")
     punctual.current_job().stop_requested.wait()
     punctual.current_job().check()
+
+
+@app.task(max_attempts=1)
+def last_words():
+    punctual.current_job().log("about to crash")
+    os._exit(7)

@@ -206,3 +206,16 @@ def test_pending_requests_are_limited_only_while_the_server_is_down(mock, monkey
         return await waiting
 
     assert asyncio.run(run()) == ids(8)
+
+
+def test_traced_submissions_share_a_batch_and_keep_their_own_context(node, queue):
+    traces = [f"00-{digit * 32}-{digit * 16}-01" for digit in "ab"] + [None]
+
+    async def submit():
+        async with punctual.AsyncClient(node, timeout=PATIENCE) as client:
+            body = {"kind": "work", "queue": queue}
+            return await asyncio.gather(*(client.call("POST", PATH, body, headers={"traceparent": one}) for one in traces))
+
+    executions = asyncio.run(submit())
+    assert [one["traceparent"] for one in executions] == traces
+    assert len({one["revision"].split(".")[0] for one in executions}) == 1

@@ -4,12 +4,14 @@ import asyncio
 import os
 import ssl
 import subprocess
+import threading
 
 import pytest
-from conftest import free_port, problem
+from conftest import free_port, problem, until
 
 import punctual
 from punctual._http import Parser
+from punctual._leader import may_probe
 
 JOB = {"kind": "work"}
 CREATED = (201, {"execution_id": "e1"})
@@ -157,6 +159,23 @@ def test_requests_move_to_the_leader(mock, submit, is_advertised_url_listed):
     submit([*(one.url for one in followers), leader.url], 6)
     assert len(leader.requests) == (5 if is_advertised_url_listed else 4)
     assert unlisted.requests == []
+
+
+@pytest.mark.parametrize(("its_id", "submissions"), [("ours", 1), ("another cluster's", 0)])
+def test_an_unlisted_leader_gets_the_token_only_if_it_has_the_same_id(mock, its_id, submissions):
+    leader = mock(lambda _: (*CREATED, {"X-Leader-Id": its_id}))
+    follower = mock(lambda _: (*CREATED, {"X-Leader": leader.url, "X-Leader-Id": "ours"}))
+    client = punctual.Client(follower.url, token="secret")
+    client.submit_execution("default", JOB)
+    until(lambda: all(thread.name != "punctual-leader-probe" for thread in threading.enumerate()))
+    client.submit_execution("default", JOB)
+    assert [request.headers["Authorization"] for request in leader.requests] == [None] + ["Bearer secret"] * submissions
+
+
+def test_a_leader_is_not_probed_outside_tls_or_on_another_machines_loopback():
+    assert may_probe("https://node-1:7070", "https://jobs.example")
+    for leader in ("http://node-1:7070", "https://127.0.0.1:7070", "https://user@node-1", "2"):
+        assert not may_probe(leader, "https://jobs.example")
 
 
 def test_an_unreachable_leader_is_not_tried_for_every_request(mock, submit, monkeypatch):

@@ -108,3 +108,12 @@ def test_a_wrong_target_is_explained(capsys, monkeypatch, target, words):
     monkeypatch.chdir(HERE)
     assert main(["worker", target]) == 2
     assert words in capsys.readouterr().err
+
+
+def test_the_log_of_a_child_process_survives_its_crash(start, enqueue, client):
+    start("worker", "process_app:app", "--processes", "1")
+    handle = enqueue("last_words")
+    with pytest.raises(punctual.TaskFailed):
+        handle.result(PATIENCE)
+    entries = client.call("GET", f"/v1/tenants/default/executions/{handle.id}/logs")["entries"]
+    assert [entry["text"] for entry in entries] == ["about to crash\n"]

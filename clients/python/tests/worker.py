@@ -33,6 +33,7 @@ async def work_async(job: punctual.Job) -> None:
 @worker.job()
 def work(job: punctual.Job) -> dict[str, int]:
     note("begin", job)
+    job.progress("working")
     is_stopped = job.stop_requested.wait(job.payload["work_ms"] / 1000)
     note("stop" if is_stopped else "end", job)
     job.check()

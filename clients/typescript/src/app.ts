@@ -1,6 +1,6 @@
 /** An app holds an application's tasks, periodic tasks, middleware and hooks, and runs a worker for them. */
 import { Client } from "./client.js";
-import { NotRetryable, type Handler, type Job } from "./job.js";
+import { NotRetryable, type RunningHandler, type RunningJob } from "./job.js";
 import { scheduleOf, type JobOptions, type PeriodicOptions } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
 import { validate, type StandardSchema } from "./schema.js";
@@ -205,8 +205,8 @@ export class App {
     if (runnable.length === 0)
       throw new TypeError("the app has no task with a handler; import the modules that define them before run()");
     const queues = options.queues ?? [...new Set(runnable.map(([, definition]) => definition.queue))];
-    const dispatch = (job: Job, source: SignalSource): unknown => this.#dispatch(withSignal(job, source), 0);
-    const handler: Handler = (job, signal) => dispatch(job, { signal });
+    const dispatch = (job: RunningJob, source: SignalSource): unknown => this.#dispatch(withSignal(job, source), 0);
+    const handler: RunningHandler = (job, signal) => dispatch(job, { signal });
     lazyHandlers.set(handler, dispatch);
     const kinds = runnable.map(([name]) => name);
     const rotateQueues = options.rotateQueues ?? !options.queues;
@@ -239,7 +239,7 @@ const LAZY_SIGNAL = {
   },
 };
 
-function withSignal(job: Job & { [SOURCE]?: SignalSource }, source: SignalSource): TaskJob {
+function withSignal(job: RunningJob & { [SOURCE]?: SignalSource }, source: SignalSource): TaskJob {
   Object.defineProperty(job, SOURCE, { value: source });
   return Object.defineProperty(job, "signal", LAZY_SIGNAL) as TaskJob;
 }

@@ -55,6 +55,22 @@ export interface AdvanceClock {
   until_idle?: boolean | null;
 }
 
+/** Request body of `leases:log`. */
+export interface AppendLogs {
+  /** The output, at most 1,000 items. Items of one lease must be in order. */
+  logs: LogItem[];
+  /** Id of the worker, as in its claims. */
+  worker_id: string;
+}
+
+/** Response body of `leases:log`. */
+export interface AppendLogsResult {
+  /** One result for each item, in request order. */
+  results: LogItemResult[];
+  /** Above 0 if a rate limit left some output unstored. Wait this long before the next append. */
+  retry_after_ms: number;
+}
+
 /** Who has to approve a plan. */
 export interface Approvers {
   /** The plan's author may be one of them. */
@@ -143,6 +159,8 @@ export interface AuditRecord {
   actor: string;
   /** When it was done, on the cluster's clock. */
   at: Instant;
+  /** The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads. */
+  detail: string | null;
   /** For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`. */
   filter: string | null;
   /** Name of the object. */
@@ -197,6 +215,22 @@ export interface Backlog {
   ready: number;
   /** Executions that are due later. */
   waiting: number;
+}
+
+/** Response body of `GET /v1/cluster/backup/status`. */
+export interface BackupStatus {
+  /** The age of that backup in milliseconds. */
+  age_ms: number | null;
+  /** Why the latest attempt failed; `null` if it succeeded. */
+  error: string | null;
+  /** The name of that backup. */
+  name: string | null;
+  /** The node that took that backup. */
+  node: number | null;
+  /** Whether the responding node's configuration has a backup schedule. */
+  scheduled: boolean;
+  /** When the last good scheduled backup was taken; `null` if there is none. */
+  succeeded_at: Instant | null;
 }
 
 /** What holds a step back. */
@@ -353,6 +387,71 @@ export interface ChangeWindow {
   time_zone?: string | null;
 }
 
+/**
+ * A named destination for a tenant's notifications. In `url`, `key`, `password`, `headers` and `body`, `${NAME}` is
+ * replaced by the secret of that name. Responses include those fields only if the token may see payloads.
+ */
+export interface Channel {
+  /**
+   * For `webhook`: a JSON template for the request body. In its strings, `{{title}}`, `{{text}}`, `{{event}}`,
+   * `{{name}}`, `{{tenant}}`, `{{execution_id}}`, `{{error}}`, `{{log}}`, `{{link}}` and `{{at}}` are replaced. A
+   * template that is a single string is sent as text. Without a template, the body is an object with those fields.
+   */
+  body?: Json;
+  /** The channel's name. In a request, it must match the path. */
+  channel?: string | null;
+  /** For `email`: the sender's address, which is required. */
+  from?: string | null;
+  /** For `webhook`: request headers. */
+  headers?: Record<string, string> | null;
+  /** For `pagerduty`: the integration key, which is required. For `ntfy`: an access token. */
+  key?: string | null;
+  /** How many of the job's last log lines a message includes. Default: 10. */
+  log_lines?: number | null;
+  /** For `email`: the password on the mail server. */
+  password?: string | null;
+  /** Changes with each edit. Send it back to detect a concurrent edit. */
+  revision?: string | null;
+  /** For `webhook`: the name of the secret that signs the request (Standard Webhooks). */
+  sign?: string | null;
+  /** Set by the server. */
+  status?: ChannelStatus | null;
+  /** For `email`: the recipients' addresses, which are required. */
+  to?: string[] | null;
+  /** Required: `slack`, `discord`, `teams`, `pagerduty`, `ntfy`, `email` or `webhook`. */
+  type?: string | null;
+  /**
+   * The webhook URL, the URL of the ntfy topic, or the mail server: `smtps://HOST` for TLS, `smtp://HOST` for STARTTLS,
+   * or `smtp+insecure://HOST` for an unencrypted local relay. The whole URL can be one secret. Required except for
+   * `pagerduty`, where the default is the Events API v2 in the US region.
+   */
+  url?: string | null;
+  /** For `email`: the user name on the mail server. */
+  username?: string | null;
+}
+
+/** Whether a channel delivers. */
+export interface ChannelStatus {
+  /** When the channel last delivered a message. */
+  delivered_at: Instant | null;
+  /** The latest error, while deliveries fail. */
+  error: string | null;
+  /** Since when deliveries fail. `null`: the latest attempt did not fail. */
+  failing_since: Instant | null;
+  /** Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists. */
+  warnings: Warning[];
+}
+
+/** The result of sending a test message. */
+export interface ChannelTest {
+  /** Whether the service accepted the message. */
+  delivered: boolean;
+  /** Why the message was not delivered. */
+  error: string | null;
+  /** The execution that sent the message. */
+  execution_id: string;
+}
+
 /** Up to 1,000 changes of a larger plan. */
 export interface ChildPlan {
   /** Those that are carried out. */
@@ -374,6 +473,11 @@ export interface Claim {
   labels?: Record<string, string> | null;
   /** Length of each lease: 1 s to 24 h. */
   lease_ms?: number | null;
+  /**
+   * The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+   * exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+   */
+  logs?: LogItem[];
   /** Maximum number of leases to return, up to 1,000. */
   max?: number | null;
   /** Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size. */
@@ -402,6 +506,8 @@ export interface Claim {
 
 /** The response to a claim. */
 export interface ClaimResult {
+  /** Whether the cluster stores logs. It does once all nodes are upgraded. */
+  accepts_logs: boolean;
   /** An operator is draining this worker: it should stop claiming, finish its work and sign off. */
   drain: boolean;
   /** The granted leases; empty if no work became available in time. */
@@ -485,6 +591,16 @@ export interface ClusterLimits {
   tenants: number;
 }
 
+/** The health of one collection. */
+export interface CollectionSummary {
+  /** Age of the oldest drift that is not ignored. */
+  drift_age_ms: number;
+  /** Number of resources by `health`. States without resources are omitted. */
+  resources: Record<string, number>;
+  /** Ids of the plans that are partly applied and have made no progress for 10 seconds. */
+  unfinished_plans: string[];
+}
+
 /** One lease whose work is done, with its result. */
 export interface CompleteItem {
   /** The lease's attempt number. */
@@ -501,19 +617,27 @@ export interface CompleteItem {
 export interface CompleteLeases {
   /** The completed leases, at most 1,000; each has its own result. */
   leases: CompleteItem[];
+  /**
+   * The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+   * exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+   */
+  logs?: LogItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
 
 /** A problem that needs attention. */
 export interface Concern {
-  /** In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `awaiting_approval`, or a sync state. */
+  /**
+   * In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a
+   * sync state.
+   */
   condition: string;
   /** How many executions, resources or plans it is about, where that is known; else 0. */
   count: number;
   /** A human-readable description. */
   detail: string;
-  /** Name of the group, schedule, queue, operation or provider; empty for the cluster. */
+  /** Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself. */
   id: string;
   /** The kind of thing that `id` names. */
   object: ConcernObject;
@@ -542,6 +666,8 @@ export interface ControlSummary {
   backlog: number;
   /** How long the oldest of these steps has been due. */
   backlog_age_ms: number;
+  /** The counts of each collection, by its name. */
+  collections: Record<string, CollectionSummary>;
   /** Plans of the last hour that are denied, and operations that are, by rule. */
   denials: Record<string, number>;
   /** Age of the oldest drift that is not ignored. */
@@ -610,10 +736,17 @@ export interface CreateRollback {
 
 /** Request body of `POST /v1/tokens` and of `:mint`. */
 export interface CreateToken {
+  /**
+   * For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in `*`.
+   * `null` means none, or the parent's collections.
+   */
+  collections?: string[] | null;
   /** From 1s to 3650d. */
   expires_in?: Span | null;
   /** Show payloads, results, progress and errors to its holder (default: no). */
   payloads?: boolean | null;
+  /** External providers that the token can use in those collections, in the same format. */
+  providers?: string[] | null;
   /** Queues that the token can access, in the same format as `tenants`. */
   queues?: string[] | null;
   /** The token's roles. For `:mint`, the default is the parent's roles. */
@@ -745,6 +878,12 @@ export type DstGap = "run_after" | "shift" | "skip";
 
 /** Which pass of a repeated local time fires. */
 export type DstOverlap = "first" | "second" | "both";
+
+/** Request body of `POST /v1/sso:exchange`. */
+export interface ExchangeJwt {
+  /** A signed JWT from an issuer that `oidc.machines` trusts. */
+  jwt?: string;
+}
 
 /** One run of a job, including its retries. */
 export interface Execution {
@@ -946,6 +1085,11 @@ export interface FailItem {
 export interface FailLeases {
   /** The failed leases, at most 1,000; each has its own result. */
   leases: FailItem[];
+  /**
+   * The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+   * exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+   */
+  logs?: LogItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
@@ -1032,6 +1176,14 @@ export type FinalReason =
   | "total_timeout"
   | "removed"
   | "dependency_unmet";
+
+/** Request body of `POST /v1/drift:fix`. */
+export interface FixDrift {
+  /** The collection to repair. */
+  collection: string;
+  /** Repair only the resources at this provider. */
+  provider?: string | null;
+}
 
 /** Response body of `/v1/forecast`: occurrences by minute. */
 export interface Forecast {
@@ -1122,6 +1274,20 @@ export interface HttpCall {
   url?: string | null;
 }
 
+/**
+ * The labels that a tenant indexes. Listing executions by `label=NAME=VALUE` uses the index of that label instead of a
+ * scan.
+ */
+export interface IndexedLabels {
+  /**
+   * The labels for which existing executions are still being indexed. Searches by these labels still scan. Default:
+   * `[]`.
+   */
+  building?: string[];
+  /** Names of up to 4 labels. An empty list removes all of the tenant's indexes. Default: `[]`. */
+  labels?: string[];
+}
+
 /** RFC 3339; any offset is accepted, answers are in UTC with milliseconds. */
 export type Instant = string;
 
@@ -1131,6 +1297,20 @@ export interface ItemStatus {
   problem: Problem | null;
   /** The HTTP status that the same request would have got alone. */
   status: number;
+}
+
+/** What a provider's run history says about one job. Times are by the provider's clock. */
+export interface JobRuns {
+  /** That run's error, if it failed. */
+  error?: string | null;
+  /** When that run finished. */
+  finished_at?: Instant | null;
+  /** Whether a run is in progress. */
+  running?: boolean | null;
+  /** When the latest run started. */
+  started_at?: Instant | null;
+  /** Whether the latest finished run succeeded. `null`: no run has finished. */
+  succeeded?: boolean | null;
 }
 
 /** Any JSON value, kept as it was sent. */
@@ -1287,6 +1467,72 @@ export interface LinkedRecord {
   target: string;
 }
 
+/** Consecutive output of one attempt. It need not end at the end of a line. */
+export interface LogEntry {
+  /** Number of the attempt. */
+  attempt: number;
+  /** Bytes that were dropped directly before this entry, because of a size or rate limit. */
+  dropped_bytes: number;
+  /** Position in the output of its lease, in bytes. */
+  offset: number;
+  /**
+   * The output, safe for a terminal: it has no control characters except newline, tab and colour codes. It is not
+   * escaped for HTML.
+   */
+  text: string;
+}
+
+/** Output of a job. Each lease has one log, in which stdout and stderr are merged. */
+export interface LogItem {
+  /** The lease's attempt number. */
+  attempt: number;
+  /** The output in base64, for any bytes. */
+  data?: string | null;
+  /** The lease's execution id. */
+  execution_id: string;
+  /** The lease's fencing token. If that lease has ended, nothing is stored. */
+  fencing_token: number;
+  /**
+   * Bytes that the job wrote under this lease before this item. The server ignores bytes that it already has, and shows
+   * skipped bytes as dropped.
+   */
+  offset: number;
+  /** The output as text. Give either `text` or `data`. */
+  text?: string | null;
+}
+
+/** The result of one item of `leases:log`. */
+export interface LogItemResult {
+  /** Number of the attempt, from the request. */
+  attempt: number;
+  /** Id of the execution, from the request. */
+  execution_id: string;
+  /** Fencing token, from the request. */
+  fencing_token: number;
+  /** Output before this offset need not be sent again; 0 if nothing of the item was accepted. */
+  next_offset: number;
+  /** Whether the lease is still live. */
+  status: ReportStatus;
+}
+
+/** How much of each attempt's log a queue keeps. */
+export interface LogLimit {
+  /** A longer log keeps its start and its end. 0 turns logs off; `null` means the default, 1 MiB. */
+  max_bytes?: number | null;
+}
+
+/** A page of an execution's log. */
+export interface LogPage {
+  /** The output, in order. */
+  entries: LogEntry[];
+  /** The log is complete: nothing will follow this page. */
+  finished: boolean;
+  /** More output can be read now. */
+  more: boolean;
+  /** Where the next page starts. It is valid on every node. */
+  next_cursor: string;
+}
+
 /** Why the lease named in a request has ended. */
 export type LostReason =
   | "lease_expired"
@@ -1316,9 +1562,12 @@ export interface Manifest {
   external_name?: string | null;
   /** At a provider: members of `spec` in which a difference is no drift. */
   ignore_fields?: string[] | null;
-  /** What it describes. */
+  /**
+   * What it describes. A request may also say `Channel`. In responses, a channel has no `kind`, and its `name` is
+   * `Channel/tenant/name`; requests may use that form too.
+   */
   kind: ResourceKind | null;
-  /** `tenant/name` for a schedule or a calendar. */
+  /** `tenant/name` for a schedule, a calendar or a channel. */
   name: string;
   /** A prune stops managing it instead of deleting it. */
   orphan?: boolean | null;
@@ -1447,14 +1696,18 @@ export interface NextOccurrences {
 export interface Notify {
   /** From 0s to 30d. */
   at_most_every?: Span | null;
+  /** Names of the channels to notify. They belong to the job's tenant. */
+  channels?: string[] | null;
   /** An HTTP request for a node to send with the event as its body, instead of `kind`. Omitted in the basic view. */
   http?: HttpCall | null;
-  /** The kind of the notification executions. Default: `notice`. */
+  /** The kind of the notification executions for your own worker. Default without `channels` and `http`: `notice`. */
   kind?: string | null;
   /**
-   * Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired) and `succeeded`. Schedules also have
-   * `skipped`, `paused_itself` and `not_succeeded_within:2h` (with any duration). Circuit breakers have `brake_engaged`
-   * and `brake_released`. With `http`, the default is `failed`, or `brake_engaged` for a circuit breaker.
+   * Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`, `running_longer_than:1h`
+   * (with any duration) and `recovered` (the first success after a notification about a problem). Schedules also have
+   * `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and
+   * `brake_released`. With `channels`, the default is `failed` and `recovered`, or both events of a circuit breaker.
+   * With only `http`, it is the first of those.
    */
   on?: string[] | null;
   /** The queue for the notifications. */
@@ -1637,6 +1890,22 @@ export interface OperationObstacle {
   detail: string;
 }
 
+/** A current or earlier operation of a schedule at a provider. */
+export interface OperationRecord {
+  /** The author of its plan, the person who requested the repair, or `automatic repair`. */
+  author: string;
+  /** When the operation started. */
+  created_at: Instant;
+  /** A unique id that is never reused. */
+  operation_id: string;
+  /** Why the operation was started. */
+  purpose: StepPurpose;
+  /** The version that the operation applies. */
+  resource_version: number;
+  /** Its status. An operation that was replaced before it ended is `cancelled`. */
+  status: StepStatus;
+}
+
 /** The state of an operation. */
 export type OperationState = "running" | "paused" | "done" | "aborted";
 
@@ -1737,6 +2006,12 @@ export interface Plan {
    * only in the response that creates the plan.
    */
   kept: string[];
+  /**
+   * For a plan whose `status` is `succeeded`, the state of the resources that it was the last to change: `healthy`,
+   * `pending` (providers are still being updated), `partial` (some are not healthy) or `failed` (none is healthy).
+   * `null` for other plans, and if later plans have changed all of its resources.
+   */
+  outcome?: string | null;
   /** SHA-256 of what it does. */
   plan_hash: string;
   /** The first 16 digits of its hash. */
@@ -1859,6 +2134,8 @@ export interface PolicyRules {
   min_interval?: Span | null;
   /** Fields that must be set to something other than their default, such as `spec.labels.team`. */
   require?: string[] | null;
+  /** Applies a plan's changes at providers in waves, and stops the plan when too many fail. */
+  waves?: PolicyWaves | null;
   /** Changes are applied only while one of them is open. */
   windows?: ChangeWindow[] | null;
 }
@@ -1875,6 +2152,8 @@ export interface PolicyScope {
   kinds?: ResourceKind[] | null;
   /** Labels of a schedule, each with a glob of its value. */
   labels?: Record<string, string> | null;
+  /** Kinds of changes: `delete`, `move`, `repair` (restores the stored version), or `apply` (any other change). */
+  operations?: StepPurpose[] | null;
   /** Globs of a manifest's `provider`. */
   providers?: string[] | null;
   /** Globs of a manifest's `region`. */
@@ -1912,6 +2191,16 @@ export interface PolicyVersion {
   status: PolicyStatus;
   /** The version of its resource. */
   version: number;
+}
+
+/** A rollout in waves. Each wave starts when the providers have finished the previous one. */
+export interface PolicyWaves {
+  /** Number of changes in the first wave. Default: 1. */
+  first?: number | null;
+  /** The plan stops when more changes than this have failed, or when all of its first wave has. Default: 0. */
+  max_failures?: number | null;
+  /** Number of changes in each later wave. Default: all remaining changes. */
+  size?: number | null;
 }
 
 /** Reserves an execution for preferred workers for a time after each attempt is due. After that, any worker can claim it. */
@@ -2053,6 +2342,11 @@ export interface ProviderJob {
   owner?: string | null;
   /** Why the provider will not run it. */
   problem?: string | null;
+  /**
+   * The job's run history. Send `{}` if the job has not run yet, and `null` if the provider keeps no history. Always
+   * `null` in responses.
+   */
+  runs?: JobRuns | null;
   /**
    * The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read
    * payloads.
@@ -2230,6 +2524,14 @@ export interface ReconciliationCheckpoint {
   updated_at: Instant | null;
 }
 
+/** Request body of `POST /v1/sso:redeem`. */
+export interface RedeemCode {
+  /** The authorization code from the identity provider. */
+  code?: string;
+  /** The PKCE code verifier. The request's `nonce` must have been the base64url SHA-256 hash of `nonce:` and this value. */
+  code_verifier?: string;
+}
+
 /** One lease to release. It does not count as an attempt. */
 export interface ReleaseItem {
   /** The lease's attempt number. */
@@ -2248,6 +2550,11 @@ export interface ReleaseItem {
 export interface ReleaseLeases {
   /** The leases to release, at most 1,000; each has its own result. */
   leases: ReleaseItem[];
+  /**
+   * The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+   * exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+   */
+  logs?: LogItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
@@ -2316,6 +2623,11 @@ export interface ReportItem {
 export interface ReportLeases {
   /** The outcomes of the leases, at most 1,000; each has its own result. */
   leases: ReportItem[];
+  /**
+   * The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+   * exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+   */
+  logs?: LogItem[];
   /** Id of the worker, as in its claims. */
   worker_id: string;
 }
@@ -2384,6 +2696,11 @@ export interface ResourceHealth {
   flaps: number;
   /** It was observed within three scan periods. */
   fresh: boolean;
+  /**
+   * The resource's overall state. Only `in_sync` is healthy. It equals `sync`, unless the job matches its manifest and
+   * is `failing`, `not_running` or `paused`.
+   */
+  health: string;
   /** What was last seen at the provider; `null` for this scheduler's own objects. */
   observed: ReconciliationCheckpoint | null;
   /** Its latest operation. */
@@ -2396,6 +2713,8 @@ export interface ResourceHealth {
   quarantine: QuarantineCause | null;
   /** Kind and name, such as `Schedule/billing/close-day`. */
   resource: string;
+  /** Why the job is `failing` or `not_running`. It includes the run's error if the token can read payloads. */
+  run_problem: string | null;
   /** SHA-256 of the desired state. */
   spec_hash: string;
   /** The overall sync state. */
@@ -2933,6 +3252,17 @@ export type SkipReason = "paused" | "overlap" | "misfire" | "calendar" | "dst_ga
  */
 export type Span = string;
 
+/** Where people sign in. */
+export interface SsoProvider {
+  /**
+   * The URL to open in a browser. Append the parameters `state`, `nonce`, `code_challenge` and
+   * `code_challenge_method=S256`.
+   */
+  authorization_url: string;
+  /** The URL of the OpenID Connect issuer. */
+  issuer: string;
+}
+
 /** Request body of `:pause`, `:resume` and `:abort` of an operation; optional. */
 export interface SteerOperation {
   /** An optional human-readable reason, at most 1 KiB. */
@@ -3000,6 +3330,11 @@ export interface SubmitBatch {
   idempotency_keys?: (string | null)[] | null;
   /** The submissions, at most 1,000. */
   items: SubmitExecution[];
+  /**
+   * One W3C trace context or `null` for each item. It replaces the request's `traceparent` header for that item. An
+   * invalid one is ignored.
+   */
+  traceparents?: (string | null)[] | null;
 }
 
 /** Response body of `executions:batch`. */
@@ -3072,13 +3407,17 @@ export interface SubmitExecution {
 
 /** The result of one submission in a batch. */
 export interface SubmitResult {
-  like_previous?: boolean | null;
-  /** The execution's `ETag`. Present together with `execution`. */
+  /** The execution's `ETag`. Present together with `execution` or `like_previous`. */
   etag?: string | null;
   /** The response body that the item would have received alone. Present only with `Prefer: return=representation`. */
   execution?: Execution | null;
   /** Id of the new or existing execution; `null` if the item was rejected. */
   execution_id: string | null;
+  /**
+   * Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution
+   * equals that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
+   */
+  like_previous?: boolean | null;
   /** `created`, `existing` or `replaced`; `null` if the item was rejected. */
   outcome: string | null;
   /** Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result. */
@@ -3224,6 +3563,11 @@ export interface Timeouts {
 
 /** An API token, without its secret. */
 export interface Token {
+  /**
+   * For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in `*`.
+   * `null` means none, or the parent's collections.
+   */
+  collections: string[] | null;
   /** When it was created. */
   created_at: Instant | null;
   /** When it ends by itself; `null`: it does not. */
@@ -3234,6 +3578,8 @@ export interface Token {
   parent: string | null;
   /** Whether the token can read payloads, results, progress and errors. */
   payloads: boolean;
+  /** External providers that the token can use in those collections, in the same format. */
+  providers: string[] | null;
   /** Queues that the token can access, in the same format as `tenants`; `null` means all. */
   queues: string[] | null;
   /** The token's roles. */
@@ -3464,6 +3810,16 @@ export abstract class Calls {
     return this.call("GET", "/v1/cluster", { query: options });
   }
 
+  /** Shows the last good scheduled backup, and why the latest attempt failed. */
+  getBackupStatus(
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<BackupStatus> {
+    return this.call("GET", "/v1/cluster/backup/status", { query: options });
+  }
+
   /** Adds an empty node to the cluster, and responds when it has become a voter. */
   addMember(body: AddMember, options: { dry_run?: boolean | null } = {}): Promise<Member> {
     return this.call("POST", "/v1/cluster/members", { body, query: options });
@@ -3559,6 +3915,11 @@ export abstract class Calls {
     } = {},
   ): Promise<Page<ResourceHealth>> {
     return this.call("GET", "/v1/drift", { query: options });
+  }
+
+  /** Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out. */
+  fixDrift(body: FixDrift, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<Plan> {
+    return this.call("POST", "/v1/drift:fix", { body, query: options });
   }
 
   /** Counts drift, operations and plans that wait. */
@@ -3739,6 +4100,11 @@ export abstract class Calls {
   /** Reports failure. */
   failLeases(body: FailLeases, options: { dry_run?: boolean | null } = {}): Promise<ReportResults> {
     return this.call("POST", "/v1/leases:fail", { body, query: options });
+  }
+
+  /** Appends output to the logs of running jobs. It does not renew their leases. */
+  appendLogs(body: AppendLogs, options: { dry_run?: boolean | null } = {}): Promise<AppendLogsResult> {
+    return this.call("POST", "/v1/leases:log", { body, query: options });
   }
 
   /** Releases leases without using an attempt. */
@@ -3937,7 +4303,7 @@ export abstract class Calls {
     return this.call("POST", `/v1/plans/${part(plan)}:approve`, { body, query: options });
   }
 
-  /** Rejects a plan. Changes already applied are not undone. */
+  /** Rejects a plan until it is reopened, also if its changes are planned again. Changes already applied are not undone. */
   rejectPlan(
     plan: string,
     body: PlanDecision,
@@ -3947,6 +4313,18 @@ export abstract class Calls {
     } = {},
   ): Promise<Plan> {
     return this.call("POST", `/v1/plans/${part(plan)}:reject`, { body, query: options });
+  }
+
+  /** Lifts the rejection of a plan, or lets a plan continue that a failed wave has stopped. */
+  reopenPlan(
+    plan: string,
+    body: PlanDecision,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+    } = {},
+  ): Promise<Plan> {
+    return this.call("POST", `/v1/plans/${part(plan)}:reopen`, { body, query: options });
   }
 
   /** Creates a plan that restores earlier versions and pins the versions that it replaces. */
@@ -4123,9 +4501,73 @@ export abstract class Calls {
     return this.call("POST", `/v1/queues/${part(queue)}/leases:claim`, { body, query: options });
   }
 
+  /** Reads how much of each attempt's log a queue keeps. */
+  getLogLimit(
+    queue: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<LogLimit> {
+    return this.call("GET", `/v1/queues/${part(queue)}/log-limit`, { query: options });
+  }
+
+  /** Sets how much of each attempt's log a queue keeps; `{}` restores the default. */
+  putLogLimit(
+    queue: string,
+    body: LogLimit,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<LogLimit> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/queues/${part(queue)}/log-limit`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Reads the notification settings of a queue. */
+  getQueueNotify(
+    queue: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Notify> {
+    return this.call("GET", `/v1/queues/${part(queue)}/notify`, { query: options });
+  }
+
+  /** Names the channels that hear about all jobs in a queue; `{}` removes them. Each job uses its own tenant's channels. */
+  putQueueNotify(
+    queue: string,
+    body: Notify,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      force?: boolean | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Notify> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/queues/${part(queue)}/notify`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
   /** Used by a provider's worker to report all of the provider's jobs. */
   reportScan(queue: string, body: ScanReport, options: { dry_run?: boolean | null } = {}): Promise<ScanAnswer> {
     return this.call("POST", `/v1/queues/${part(queue)}/scans:report`, { body, query: options });
+  }
+
+  /** Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting. */
+  requestScan(queue: string, options: { dry_run?: boolean | null } = {}): Promise<null> {
+    return this.call("POST", `/v1/queues/${part(queue)}/scans:request`, { query: options });
   }
 
   /** Shows a queue's depth by state and tenant, and its oldest due time. */
@@ -4249,7 +4691,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/resources/${part(resource)}/health`, { query: options });
   }
 
-  /** Lists the kept versions of a resource, newest first. */
+  /** Lists the kept versions of a resource, newest first, also after it was deleted. */
   listResourceVersions(
     resource: string,
     options: {
@@ -4260,6 +4702,19 @@ export abstract class Calls {
     } = {},
   ): Promise<Page<ResourceSpec>> {
     return this.call("GET", `/v1/resources/${part(resource)}/history`, { query: options });
+  }
+
+  /** Lists the latest operations of a schedule at a provider, newest first. */
+  listResourceOperations(
+    resource: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<OperationRecord>> {
+    return this.call("GET", `/v1/resources/${part(resource)}/operations`, { query: options });
   }
 
   /** Creates a plan that makes the job's current state at its provider the desired state. */
@@ -4293,6 +4748,24 @@ export abstract class Calls {
   /** Previews a rule without storing it. */
   previewSchedule(body: Preview): Promise<PreviewResult> {
     return this.call("POST", "/v1/schedules:preview", { body });
+  }
+
+  /** Shows where people sign in with OpenID Connect. */
+  getSso(): Promise<SsoProvider> {
+    return this.call("GET", "/v1/sso");
+  }
+
+  /** Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token. */
+  exchangeJwt(body: ExchangeJwt, options: { dry_run?: boolean | null } = {}): Promise<NewToken> {
+    return this.call("POST", "/v1/sso:exchange", { body, query: options });
+  }
+
+  /**
+   * Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run, because a
+   * code works only once.
+   */
+  redeemCode(body: RedeemCode): Promise<NewToken> {
+    return this.call("POST", "/v1/sso:redeem", { body });
   }
 
   /** Lists tenants by name. */
@@ -4406,7 +4879,10 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/calendars/${part(calendar)}`, { query: options });
   }
 
-  /** Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move. */
+  /**
+   * Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the times
+   * that would change.
+   */
   putCalendar(
     tenant: string,
     calendar: string,
@@ -4443,6 +4919,91 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/calendars/${part(calendar)}/generations`, { query: options });
   }
 
+  /** Lists channels by name. */
+  listChannels(
+    tenant: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      page_size?: number | null;
+      cursor?: string | null;
+    } = {},
+  ): Promise<Page<Channel>> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/channels`, { query: options });
+  }
+
+  /** Deletes a channel. Jobs that still name it notify only their other channels. */
+  deleteChannel(
+    tenant: string,
+    channel: string,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      force?: boolean | null;
+      idempotency_key?: string;
+      if_match?: string;
+    } = {},
+  ): Promise<null> {
+    const { idempotency_key, if_match, ...query } = options;
+    return this.call(
+      "DELETE",
+      `/v1/tenants/${part(tenant)}/channels/${part(channel)}`,
+      { query, headers: { "Idempotency-Key": idempotency_key, "If-Match": if_match } },
+    );
+  }
+
+  /** Reads a channel, and whether it delivers. */
+  getChannel(
+    tenant: string,
+    channel: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Channel> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/channels/${part(channel)}`, { query: options });
+  }
+
+  /** Creates or replaces a channel for notifications. */
+  putChannel(
+    tenant: string,
+    channel: string,
+    body: Channel,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      force?: boolean | null;
+      idempotency_key?: string;
+      if_match?: string;
+      if_none_match?: string;
+    } = {},
+  ): Promise<Channel> {
+    const { idempotency_key, if_match, if_none_match, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/tenants/${part(tenant)}/channels/${part(channel)}`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match } },
+    );
+  }
+
+  /** Sends a test message and waits for the result. A dry run sends nothing. */
+  testChannel(
+    tenant: string,
+    channel: string,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<ChannelTest> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "POST",
+      `/v1/tenants/${part(tenant)}/channels/${part(channel)}:test`,
+      { query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
   /** Lists dead letters. */
   listDeadLetters(
     tenant: string,
@@ -4463,6 +5024,7 @@ export abstract class Calls {
       finished_from?: string | null;
       finished_to?: string | null;
       prefix?: string | null;
+      contains?: string | null;
     } = {},
   ): Promise<Page<Execution>> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/dead-letters`, { query: options });
@@ -4535,6 +5097,7 @@ export abstract class Calls {
       finished_from?: string | null;
       finished_to?: string | null;
       prefix?: string | null;
+      contains?: string | null;
       state?: string | null;
     } = {},
   ): Promise<Page<Execution>> {
@@ -4593,6 +5156,22 @@ export abstract class Calls {
     return this.call("GET", `/v1/tenants/${part(tenant)}/executions/${part(execution)}`, { query: options });
   }
 
+  /** Reads a page of an execution's log, or waits for more. The token must be able to see payloads. */
+  getExecutionLogs(
+    tenant: string,
+    execution: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+      attempt?: string | null;
+      cursor?: string | null;
+      tail_bytes?: number | null;
+      wait_ms?: number | null;
+    } = {},
+  ): Promise<LogPage> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/executions/${part(execution)}/logs`, { query: options });
+  }
+
   /** Cancels an execution, or asks its worker to stop. */
   cancelExecution(
     tenant: string,
@@ -4613,12 +5192,15 @@ export abstract class Calls {
     );
   }
 
-  /** Explains what an execution is waiting for: each gate, who closed it and when, and when it opens. */
+  /** Explains what an execution is waiting for: each pause or limit that blocks it, who set it, and when it ends. */
   explainExecution(tenant: string, execution: string): Promise<Explanation> {
     return this.call("GET", `/v1/tenants/${part(tenant)}/executions/${part(execution)}:explain`);
   }
 
-  /** Runs a dead letter again, as a new execution with the same payload and settings. */
+  /**
+   * Runs a dead letter again, as a new execution with the same payload and settings. With `force`, it runs any finished
+   * execution again.
+   */
   replayExecution(
     tenant: string,
     execution: string,
@@ -4694,6 +5276,35 @@ export abstract class Calls {
       "POST",
       `/v1/tenants/${part(tenant)}/executions:batch`,
       { body, query, headers: { "Idempotency-Key": idempotency_key, "Prefer": prefer } },
+    );
+  }
+
+  /** Shows the labels that a tenant indexes. */
+  getIndexedLabels(
+    tenant: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<IndexedLabels> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/indexed-labels`, { query: options });
+  }
+
+  /** Sets the labels that are indexed for fast searches. Existing executions are indexed in the background. */
+  putIndexedLabels(
+    tenant: string,
+    body: IndexedLabels,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<IndexedLabels> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/tenants/${part(tenant)}/indexed-labels`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
 
@@ -4837,6 +5448,36 @@ export abstract class Calls {
     return this.call(
       "POST",
       `/v1/tenants/${part(tenant)}/keys/${part(key)}:resume`,
+      { body, query, headers: { "Idempotency-Key": idempotency_key } },
+    );
+  }
+
+  /** Reads the notification settings of a tenant. */
+  getTenantNotify(
+    tenant: string,
+    options: {
+      consistency?: "linearizable" | "stale" | null;
+      min_index?: number | null;
+    } = {},
+  ): Promise<Notify> {
+    return this.call("GET", `/v1/tenants/${part(tenant)}/notify`, { query: options });
+  }
+
+  /** Names the channels that hear about all jobs of a tenant; `{}` removes them. */
+  putTenantNotify(
+    tenant: string,
+    body: Notify,
+    options: {
+      dry_run?: boolean | null;
+      reason?: string | null;
+      force?: boolean | null;
+      idempotency_key?: string;
+    } = {},
+  ): Promise<Notify> {
+    const { idempotency_key, ...query } = options;
+    return this.call(
+      "PUT",
+      `/v1/tenants/${part(tenant)}/notify`,
       { body, query, headers: { "Idempotency-Key": idempotency_key } },
     );
   }
@@ -5275,7 +5916,10 @@ export abstract class Calls {
     return this.call("GET", "/v1/tzdata", { query: options });
   }
 
-  /** Activates zone data on all nodes; schedules are replanned. A dry run lists what would move. */
+  /**
+   * Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that would
+   * change.
+   */
   putTzdata(
     body: PutTzdata,
     options: {
@@ -5295,6 +5939,7 @@ export abstract class Calls {
       consistency?: "linearizable" | "stale" | null;
       min_index?: number | null;
       count?: number | null;
+      tenant?: string | null;
     } = {},
   ): Promise<UpcomingOccurrences> {
     return this.call("GET", "/v1/upcoming", { query: options });

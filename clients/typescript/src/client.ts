@@ -134,7 +134,7 @@ function requiredField(path: string): string | undefined {
   if (SUBMISSION_PATH.test(path)) return "execution_id";
   if (path.endsWith(":batch")) return "items";
   if (path.endsWith("/leases:claim")) return "leases";
-  return /^\/v1\/leases:(renew|report|complete|fail|release)$/.test(path) ? "results" : undefined;
+  return /^\/v1\/leases:(log|renew|report|complete|fail|release)$/.test(path) ? "results" : undefined;
 }
 
 /** Iterates over all items of a list: `for await (const e of pages((q) => client.listExecutions("default", q)))`. */

@@ -61,7 +61,7 @@ export class Connection {
         response = await this.#transport(origin, complete, timeout);
         const value = valueOf(origin, request, response);
         const leader = response.header("x-leader");
-        if (leader && this.#followsLeader) this.#follow(leader, origin);
+        if (leader && this.#followsLeader) this.#follow(leader, response.header("x-leader-id"), origin);
         return value;
       } catch (error) {
         request.signal?.throwIfAborted();
@@ -106,7 +106,7 @@ export class Connection {
   }
 
   /** Switches to the leader that `via` forwarded a request to. */
-  #follow(address: string, via: string): void {
+  #follow(address: string, id: string | undefined, via: string): void {
     let leader: string;
     try {
       // A leader without an `api_url` is named by its node id.
@@ -119,19 +119,18 @@ export class Connection {
     if (this.servers.includes(leader)) {
       this.#index = this.servers.indexOf(leader);
       this.#current = leader;
-    } else if (this.#headers["authorization"] && mayProbe(leader, via)) {
+    } else if (id && mayProbe(leader, via)) {
       this.#avoid(leader); // Keeps other responses from starting the same probe.
-      void this.#probe(leader);
+      void this.#probe(leader, id);
     }
   }
 
-  /** Behind a proxy or a tunnel, the leader's address may lead nowhere or to another cluster, which would reject the token. */
-  async #probe(leader: string): Promise<void> {
-    const request = { method: "GET", target: "/v1/cluster?consistency=stale", headers: this.#headers, body: undefined };
+  /** Behind a proxy or a tunnel, the leader's address may lead nowhere or to another cluster. So this sends no token. */
+  async #probe(leader: string, id: string): Promise<void> {
+    const request = { method: "GET", target: "/readyz", headers: {}, body: undefined };
     try {
-      const body = decode((await this.#transport(leader, request, PROBE_MS)).text);
-      // A worker's token is valid but may not read the cluster.
-      if (isObject(body) && (Array.isArray(body["members"]) || body["code"] === "forbidden")) this.#current = leader;
+      if ((await this.#transport(leader, request, PROBE_MS)).header("x-leader-id") !== id) return;
+      this.#current = leader;
     } catch {
       // The configured servers keep forwarding.
     }

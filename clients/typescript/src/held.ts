@@ -6,6 +6,7 @@
  */
 import type { Lease, LeaseRef, ReportItem } from "./calls.js";
 import { Stopped } from "./job.js";
+import type { Output } from "./output.js";
 
 export class Held {
   readonly lease: Lease;
@@ -20,6 +21,9 @@ export class Held {
   isLost = false;
   /** Progress that the server does not have yet. */
   progress: unknown = undefined;
+  /** Whether the server stores logs and the job still runs. */
+  acceptsOutput = false;
+  output: Output | undefined = undefined;
   report: ReportItem | undefined = undefined;
   reportBytes = 0;
   /** The report was in a rejected request, so it is sent on its own to find the cause. */

@@ -2,9 +2,11 @@
 export { App, type AppOptions, type RunOptions } from "./app.js";
 export * from "./calls.js";
 export { Client, pages, type RequestParts } from "./client.js";
+export { captureConsole, type ConsoleCapture } from "./console.js";
 export { PunctualError, Refused, Unavailable } from "./errors.js";
 export { JobFailed, JobHandle, ResultTimeout } from "./handle.js";
-export { GiveBack, NotRetryable, RetryIn, Stopped, type Handler, type Job } from "./job.js";
+export { GiveBack, NotRetryable, RetryIn, Stopped } from "./job.js";
+export type { Handler, Job, RunningHandler, RunningJob } from "./job.js";
 export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions } from "./options.js";
 export type { SyncOptions, SyncOutcome } from "./periodic.js";
 export { InvalidArguments, type SchemaIssue, type StandardSchema } from "./schema.js";

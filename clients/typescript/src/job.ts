@@ -52,6 +52,15 @@ export interface Job<Payload = any> extends Lease {
   setProgress(progress: unknown): void;
 }
 
+/** The job that a worker passes to its handler. */
+export interface RunningJob<Payload = any> extends Job<Payload> {
+  /** Adds a line to the job's log, formatted as by `console.log`. It never throws, and never waits for the server. */
+  log(...values: unknown[]): void;
+}
+
+/** A `Handler` that may also write to the job's log. */
+export type RunningHandler<Payload = any> = (job: RunningJob<Payload>, signal: AbortSignal) => unknown;
+
 /**
  * Runs a job. The return value is stored as the result, and an exception fails the attempt. `signal` is aborted when the job
  * is cancelled, its time limit is reached, its lease is lost, or the worker is stopped.

@@ -72,14 +72,26 @@ function depthOf(text: string): number {
   return deepest;
 }
 
-/** Returns a function that makes deep copies of a decoded value, several times faster than decoding it again. */
+/** Returns a function that makes deep copies of a decoded object, several times faster than decoding it again. */
 export function copierOf(value: object): () => Record<string, unknown> {
+  const deepen = deepenerOf(value);
+  return () => deepen({ ...value });
+}
+
+/** Has a spread of its own, because the engine's fast path for a spread ends after a few shapes of object. */
+function innerCopierOf(value: object): () => object {
+  if (Object.keys(value).length === 0) return Array.isArray(value) ? () => [] : () => ({});
+  const deepen = deepenerOf(value);
+  return Array.isArray(value) ? () => deepen(value.slice()) : () => deepen({ ...value });
+}
+
+/** Returns a function that turns a shallow copy of `value` into a deep one. */
+function deepenerOf(value: object): (shallow: object) => Record<string, unknown> {
   const original = value as Record<string, unknown>;
   const names = Object.keys(original).filter((name) => isObject(original[name]));
-  const copiers = names.map((name) => copierOf(original[name] as object));
-  const list = Array.isArray(value) ? value : undefined;
-  return () => {
-    const copy = (list ? list.slice() : { ...original }) as Record<string, unknown>;
+  const copiers = names.map((name) => innerCopierOf(original[name] as object));
+  return (shallow) => {
+    const copy = shallow as Record<string, unknown>;
     for (let i = 0; i < names.length; i++) copy[names[i]!] = copiers[i]!();
     return copy;
   };

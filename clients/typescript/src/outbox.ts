@@ -2,6 +2,7 @@
 import type { ReportItem, ReportResult } from "./calls.js";
 import { Backoff, Refused, Unavailable } from "./errors.js";
 import type { Held } from "./held.js";
+import { logsOf } from "./logs.js";
 import type { Session } from "./session.js";
 
 const REPORTS_MAX = 1_000;
@@ -31,7 +32,7 @@ export class Outbox {
   add(held: Held, report: ReportItem, bytes = 0): void {
     held.state = "reporting";
     held.report = report;
-    held.reportBytes = bytes;
+    held.reportBytes = bytes + (held.output?.requestBytes ?? 0);
     this.#queue.push(held);
   }
 
@@ -61,7 +62,7 @@ export class Outbox {
   async #post(reported: Held[]): Promise<void> {
     this.#requests += 1;
     try {
-      const body = { worker_id: this.#session.id, leases: reported.map((held) => held.report) };
+      const body = { worker_id: this.#session.id, leases: reported.map((held) => held.report), logs: logsOf(reported) };
       const response = await this.#session.post("/v1/leases:report", body, 10_000);
       this.delivered(reported, response.results);
       if (response.drain) this.#session.drain();
@@ -103,10 +104,14 @@ export class Outbox {
       .filter((held) => now < held.deadline + KEPT_MS || this.#giveUp(held, error));
   }
 
-  /** After a rejection, a report is first sent alone and then without the job's own data. Returns whether to send it again. */
+  /** After a rejection, a report is first sent alone, then without its log, then without its data. Returns whether to send it again. */
   #narrowDown(held: Held, error: Refused): boolean {
     const { action, retryable, result, error: details, reason } = held.report!;
     if (!held.isSuspect) return (held.isSuspect = true);
+    if (held.output?.length) {
+      held.output.forget();
+      return true;
+    }
     if (result === undefined && details === undefined && reason === undefined) return this.#giveUp(held, error);
     this.#session.log.warn(
       `the report of ${held.reference.execution_id} is sent again without its result or error: ${error}`,

@@ -1,4 +1,4 @@
-/** What a worker shares with its outbox and its renewals. */
+/** What a worker shares with its outbox, its renewals and its logs. */
 import type { ReportResults } from "./calls.js";
 import type { Held } from "./held.js";
 
@@ -10,7 +10,7 @@ export interface Session {
   /** Every lease from its grant until its report is delivered. */
   readonly held: Set<Held>;
   /** Makes one attempt of at most `within` milliseconds. */
-  post(path: string, body: object, within: number): Promise<ReportResults>;
+  post<Response = ReportResults>(path: string, body: object, within: number): Promise<Response>;
   /** Asks the worker to look for something to start, send or finish. */
   changed(): void;
   drain(): void;

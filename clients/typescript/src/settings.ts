@@ -23,7 +23,7 @@ export interface ClientOptions {
 }
 
 export function serversOf(options: ClientOptions): string[] {
-  const server = options.server ?? process.env["PUNCTUAL_SERVER"] ?? "http://127.0.0.1:7070";
+  const server = options.server ?? (process.env["PUNCTUAL_SERVER"] || "http://127.0.0.1:7070");
   const urls = (typeof server === "string" ? server.split(",") : server).map((url) => url.trim()).filter(Boolean);
   if (urls.length === 0) throw new TypeError("no server given; write http://host:port");
   return urls.map(originOf);

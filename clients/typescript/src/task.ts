@@ -2,13 +2,13 @@
 import type { SubmitExecution } from "./calls.js";
 import { MINIMAL, submissionPath, type Client } from "./client.js";
 import { JobHandle } from "./handle.js";
-import type { Job } from "./job.js";
+import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { submissionOf, withDefaults, type EnqueueOptions, type JobOptions } from "./options.js";
 import { validate, type StandardSchema } from "./schema.js";
 
 /** One attempt of a task. `payload` holds the arguments before validation. */
-export interface TaskJob extends Job<unknown> {
+export interface TaskJob extends RunningJob<unknown> {
   /** Aborted when the job is cancelled, its time limit is reached, its lease is lost, or the worker is stopped. */
   readonly signal: AbortSignal;
 }
@@ -97,7 +97,8 @@ export class Task<Args = void, Result = unknown> {
 
   #submit(body: SubmitExecution, headers: Record<string, string | undefined>): Promise<JobHandle<Result>> {
     const { client, tenant } = this.#host;
-    return client.call<{ execution_id: string }>("POST", submissionPath(tenant), { body, headers }).then(this.#toHandle);
+    const response = client.call<{ execution_id: string }>("POST", submissionPath(tenant), { body, headers });
+    return response.then(this.#toHandle);
   }
 }
 

@@ -5,16 +5,17 @@ import { Client, type RequestParts } from "./client.js";
 import { PunctualError, Refused } from "./errors.js";
 import { checkedProgress, storedError, storedResult } from "./job.js";
 import { decode, encode } from "./json.js";
+import { lineOf } from "./output.js";
 import type { Task, TaskJob } from "./task.js";
 
 const ROUTE = /^\/v1\/tenants\/([^/]+)\/executions(?:\/([^/:]+)(:cancel)?)?$/;
 const RUNS_MAX = 10_000;
 
-/** A job with plausible values for every field that is not given. `setProgress` writes to `progress`. */
+/** A job with plausible values for every field that is not given. `setProgress` writes to `progress`, and `log` to `logged`. */
 export function makeJob<Payload = unknown>(
   fields: Partial<Omit<TaskJob, "payload">> & { payload?: Payload } = {},
-): TaskJob & { payload: Payload } {
-  const job: TaskJob & { payload: Payload } = {
+): TaskJob & { payload: Payload; logged: string } {
+  const job: TaskJob & { payload: Payload; logged: string } = {
     ...{ execution_id: "test-1", tenant: "default", queue: "default", kind: "test", cause: "submitted", labels: {} },
     ...{ attempt: 1, max_attempts: 15, fencing_token: 1, lease_ms: 30_000, expires_in_ms: 30_000, lateness_ms: 0 },
     ...{
@@ -28,6 +29,8 @@ export function makeJob<Payload = unknown>(
     ...{ previous_error: null, progress: null, traceparent: null },
     signal: new AbortController().signal,
     setProgress: (progress) => void (job.progress = checkedProgress(progress)),
+    logged: "",
+    log: (...values) => void (job.logged += lineOf(values)),
     ...fields,
     payload: fields.payload ?? ({} as Payload),
   };
@@ -49,6 +52,8 @@ export interface RecordedJob<Args = unknown> {
   result?: unknown;
   /** What the handler threw. */
   error?: unknown;
+  /** The job's log, after it ran. */
+  logged?: string;
 }
 
 /**
@@ -150,17 +155,17 @@ export function mockApp(app: App): FakeClient {
 async function execute(app: App, job: RecordedJob): Promise<void> {
   const { queue, labels, retry } = job.submission;
   job.state = "leased";
+  const fields = { execution_id: job.id, tenant: job.tenant, kind: job.task, traceparent: job.traceparent ?? null };
+  const options = { queue: queue ?? "default", labels: labels ?? {}, max_attempts: retry?.max_attempts ?? 15 };
+  const attempt = makeJob({ ...fields, ...options, payload: structuredClone(job.args) });
   try {
-    const fields = { execution_id: job.id, tenant: job.tenant, kind: job.task, traceparent: job.traceparent ?? null };
-    const options = { queue: queue ?? "default", labels: labels ?? {}, max_attempts: retry?.max_attempts ?? 15 };
-    job.result =
-      storedResult(await app.execute(makeJob({ ...fields, ...options, payload: structuredClone(job.args) }))).value ??
-      null;
+    job.result = storedResult(await app.execute(attempt)).value ?? null;
     job.state = "succeeded";
   } catch (error) {
     job.error = error;
     job.state = "dead_lettered";
   }
+  job.logged = attempt.logged;
 }
 
 function isOpen(job: RecordedJob): boolean {

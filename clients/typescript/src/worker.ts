@@ -19,9 +19,10 @@ import {
   RetryIn,
   storedError,
   storedResult,
-  type Handler,
-  type Job,
+  type RunningHandler,
+  type RunningJob,
 } from "./job.js";
+import { Logs, logsOf } from "./logs.js";
 import { Outbox } from "./outbox.js";
 import { HOLD_MS, Prefetch } from "./prefetch.js";
 import { Renewals } from "./renewals.js";
@@ -62,7 +63,7 @@ export interface SignalSource {
 }
 
 /** Handlers that ask for the signal only when they need it. The key is the `Handler` that stands for one. */
-export const lazyHandlers = new WeakMap<Handler, (job: Job, source: SignalSource) => unknown>();
+export const lazyHandlers = new WeakMap<RunningHandler, (job: RunningJob, source: SignalSource) => unknown>();
 
 /** A claim without a response is repeated with the same id and queues, which returns the leases that it was granted. */
 type ClaimIdentity = Pick<Claim, "request_id" | "queues">;
@@ -71,7 +72,7 @@ type ClaimIdentity = Pick<Claim, "request_id" | "queues">;
 export class Worker {
   /** Unique per process start. */
   readonly id = `${hostname().slice(0, 60)}-${process.pid}-${randomBytes(4).toString("hex")}`;
-  readonly #invoke: (job: Job, held: Held) => unknown;
+  readonly #invoke: (job: RunningJob, held: Held) => unknown;
   readonly #options: WorkerOptions;
   readonly #client: Client;
   readonly #log: Log;
@@ -81,6 +82,7 @@ export class Worker {
   readonly #prefetch: Prefetch;
   readonly #outbox: Outbox;
   readonly #renewals: Renewals;
+  readonly #logs: Logs;
   readonly #alarm = new Alarm(() => this.#changed());
   readonly #over = new AbortController();
   readonly #unanswered: ClaimIdentity[] = [];
@@ -102,7 +104,7 @@ export class Worker {
   #run: { resolve(): void; reject(error: unknown): void } | undefined;
   #result: Promise<void> | undefined;
 
-  constructor(options: WorkerOptions, handler: Handler) {
+  constructor(options: WorkerOptions, handler: RunningHandler) {
     this.#slots = Math.floor(options.slots ?? 1);
     this.#lease = Math.round(options.lease ?? 30_000);
     if (!(this.#slots >= 1 && this.#lease >= 1_000 && this.#lease <= 86_400_000)) {
@@ -129,6 +131,7 @@ export class Worker {
     setMaxListeners(0, this.#over.signal);
     this.#outbox = new Outbox(session);
     this.#renewals = new Renewals(session);
+    this.#logs = new Logs(session);
   }
 
   /**
@@ -171,6 +174,7 @@ export class Worker {
     this.#over.abort();
     this.#alarm.close();
     this.#renewals.close();
+    this.#logs.close();
   }
 
   /** Without renewals the jobs would run beside their successors, so they are stopped and `run` throws. */
@@ -270,6 +274,7 @@ export class Worker {
       kinds,
       labels,
       reports,
+      logs: logsOf(reported),
     };
     this.#claims += 1;
     this.#asked += max;
@@ -303,12 +308,13 @@ export class Worker {
     }
   }
 
-  #receive({ leases, server_time }: ClaimResult, sentAt: number): void {
+  #receive({ leases, server_time, accepts_logs }: ClaimResult, sentAt: number): void {
     const now = performance.now();
     const serverTime = Date.parse(server_time ?? "");
     for (const lease of leases) {
       const held = new Held(lease, sentAt, now, serverTime, this.#options.stopGrace ?? 5_000);
       held.isPrefetched = this.#running + this.#waiting.length >= this.#slots;
+      held.acceptsOutput = accepts_logs === true;
       this.#held.add(held);
       this.#waiting.push(held);
       this.#prefetch.claimed(held);
@@ -359,7 +365,8 @@ export class Worker {
     for (let next: Held | undefined = first; next && !this.#over.signal.aborted; next = this.#takeNext(now)) {
       const held = next;
       held.state = "running";
-      const job = held.lease as Job;
+      const job = held.lease as RunningJob;
+      job.log = (...values) => this.#logs.write(held, values);
       job.setProgress = (progress) => void (held.progress = checkedProgress(progress));
       let outcome: unknown;
       let hasFailed = false;
@@ -369,6 +376,7 @@ export class Worker {
         outcome = thrown;
         hasFailed = true;
       }
+      this.#logs.finish(held);
       const startedAt = now;
       now = performance.now();
       this.#prefetch.finished(now - startedAt);

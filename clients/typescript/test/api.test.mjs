@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -58,4 +58,11 @@ test("the comparison passes additions, and fails removals and narrowed types", (
   edits.forEach((edit, i) =>
     assert.equal(samples[i].length > 0, breaks.includes(edit), `${edit.join(" -> ")}: ${samples[i]}`),
   );
+});
+
+test("the package.json for Git installs matches the library's", () => {
+  const read = (path) => JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8"));
+  const [root, own] = [read("../../../package.json"), read("../package.json")];
+  for (const field of ["name", "version", "exports", "types", "engines", "dependencies"])
+    assert.equal(JSON.stringify(root[field])?.replaceAll("./clients/typescript/", "./"), JSON.stringify(own[field]));
 });

@@ -127,6 +127,24 @@ test("against a real node", async (t) => {
     );
   });
 
+  await t.test("similar submissions get complete results that share no object", async () => {
+    const body = { kind: "same", labels: { a: "b" } };
+    const batched = await Promise.all(range(3).map((n) => client.submitExecution("default", { ...body, payload: n })));
+    for (const one of batched)
+      assert.deepEqual(one, await client.getExecution("default", one.execution_id, { view: "basic" }));
+    batched[1].retry.non_retryable.push("changed");
+    assert.deepEqual([batched[0].retry.non_retryable, batched[2].retry.non_retryable], [[], []]);
+  });
+
+  await t.test("traced submissions share a batch and keep their own context", async () => {
+    const traces = ["a", "b"].map((digit) => `00-${digit.repeat(32)}-${digit.repeat(16)}-01`).concat(null);
+    const before = paths.length;
+    const traced = (traceparent) =>
+      client.call("POST", "/v1/tenants/default/executions", { body: { kind: "k" }, headers: { traceparent } });
+    const stored = (await Promise.all(traces.map(traced))).map((one) => one.traceparent);
+    assert.deepEqual([stored, paths.length], [traces, before + 1]);
+  });
+
   await t.test("an invalid item fails alone, with the error that it would get alone", async () => {
     for (const bad of [{ priority: 77 }, { no_such_field: 1 }, { payload: "\ud800" }]) {
       const expected = await submit(client, 0, bad).catch((error) => error);

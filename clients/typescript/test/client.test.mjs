@@ -116,7 +116,9 @@ test("PUNCTUAL_CA_FILE makes a private authority trusted", async (t) => {
   assert.equal((await submit(new Client({ server: server.url }), 1)).execution_id, "id-1");
 });
 
-const follower = (leader) => mockServer((request) => ({ ...accept(request), headers: { "x-leader": leader.url } }));
+const follower = (leader) =>
+  mockServer((request) => ({ ...accept(request), headers: { "x-leader": leader.url, "x-leader-id": "ours" } }));
+const ready = (id) => ({ headers: { "x-leader-id": id }, body: {} });
 
 test("requests go to the leader when it is one of the servers", async () => {
   const leader = await mockServer(accept);
@@ -136,10 +138,10 @@ test("a node that had no leader is followed as soon as it becomes the leader", a
   assert.deepEqual([other.requests.length, leader.requests.length], [1, 3]);
 });
 
-test("an unlisted leader is used once it accepts the token, and avoided after it fails", async () => {
+test("an unlisted leader is used once it shows the same id, and avoided after it fails", async () => {
   let isUp = true;
   const leader = await mockServer((request) =>
-    !isUp ? "hang up" : request.method === "GET" ? problem(403, "forbidden") : accept(request),
+    !isUp ? "hang up" : request.method === "GET" ? ready("ours") : accept(request),
   );
   const client = new Client({ server: (await follower(leader)).url, token: "secret" });
   await until(
@@ -152,15 +154,15 @@ test("an unlisted leader is used once it accepts the token, and avoided after it
   assert.equal(leader.requests.length, before + 1);
 });
 
-test("an unlisted leader address that belongs to another cluster gets no submission", async () => {
-  const stranger = await mockServer(() => problem(401, "unauthenticated"));
+test("an unlisted leader address that belongs to another cluster gets no token and no submission", async () => {
+  const stranger = await mockServer(() => ready("another"));
   const client = new Client({ server: (await follower(stranger)).url, token: "secret" });
   await submit(client);
   await until("the address is probed", () => stranger.requests.length > 0);
   for (const n of range(5)) await submit(client, n);
   assert.deepEqual(
-    stranger.requests.map((request) => request.method),
-    ["GET"],
+    stranger.requests.map((request) => [request.path, request.headers.authorization]),
+    [["/readyz", undefined]],
   );
 });
 
@@ -171,4 +173,9 @@ test("a rejected request is not repeated", async () => {
     (error) => error instanceof Refused && error.code === "a_later_code",
   );
   assert.equal(server.requests.length, 1);
+});
+
+test("an empty PUNCTUAL_SERVER counts as unset, as in the other libraries", (t) => {
+  setEnv(t, { PUNCTUAL_SERVER: "" });
+  assert.deepEqual(new Client().servers, ["http://127.0.0.1:7070"]);
 });

@@ -67,7 +67,7 @@ async function rawServer(respond) {
   });
   await once(server.listen(0, "127.0.0.1").unref(), "listening");
   const client = new Client({ server: `127.0.0.1:${server.address().port}` });
-  return Object.assign(server, { count: 0, get: (parts) => client.call("GET", "/v1/x", parts, 60_000) });
+  return Object.assign(server, { count: 0, get: (parts, ms = 60_000) => client.call("GET", "/v1/x", parts, ms) });
 }
 
 test("a response without a length ends with its connection", async () => {
@@ -78,6 +78,14 @@ test("a response without a length ends with its connection", async () => {
 test("a response that is cut off counts as unavailable", async () => {
   const server = await rawServer((socket) => socket.end("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\n{}"));
   await assert.rejects(server.get(), Unavailable);
+});
+
+test("a request times out on a connection whose earlier request had a later deadline", async () => {
+  const server = await rawServer((socket, request) => {
+    if (!request.includes("hang")) socket.write("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}");
+  });
+  await server.get({}, 3_600_000);
+  await assert.rejects(server.get({ query: { hang: true } }, 20), /no response within/);
 });
 
 test("extra bytes after a response never become the next response", async () => {

@@ -14,6 +14,7 @@ const options = {
 const worker = new Worker(options, async (job, signal) => {
   const note = (what) => journal && appendFileSync(journal, `${what} ${job.execution_id} ${job.attempt} ${worker.id}\n`);
   note("begin");
+  job.setProgress("working");
   await sleep(job.payload.work_ms, undefined, { signal }).catch(() => {});
   note(signal.aborted ? "stop" : "end");
   signal.throwIfAborted();

@@ -35,6 +35,7 @@ type work struct {
 
 func run(ctx context.Context, job *punctual.Job, args work) (any, error) {
 	note("begin", job)
+	check(job.SetProgress("working"))
 	select {
 	case <-ctx.Done():
 		note("stop", job)

@@ -7,12 +7,13 @@ from .client import Client, pages
 from .errors import Error, Refused, Unavailable
 from .handle import AsyncHandle, Handle, ResultUnavailable, TaskFailed
 from .job import GiveBack, Job, NotRetryable, RetryIn, Stopped, current_job
+from .logs import JobLogHandler
 from .submission import Submission
 from .task import AsyncTask, Enqueuer, Task
 from .worker import Worker
 
 __all__ = [
     "App", "AsyncClient", "AsyncHandle", "AsyncTask", "BatchError", "Client", "Enqueuer", "Error", "GiveBack", "Handle",
-    "Job", "NotRetryable", "Refused", "ResultUnavailable", "RetryIn", "Stopped", "Submission", "Task", "TaskFailed",
-    "Unavailable", "Worker", "async_pages", "calls", "current_job", "pages",
+    "Job", "JobLogHandler", "NotRetryable", "Refused", "ResultUnavailable", "RetryIn", "Stopped", "Submission", "Task",
+    "TaskFailed", "Unavailable", "Worker", "async_pages", "calls", "current_job", "pages",
 ]  # fmt: skip

@@ -39,13 +39,14 @@ class Next(Enum):
 class Item:
     """One submission. Its outcome is a response body, an `Error` or a `Next`."""
 
-    __slots__ = ("content", "is_minimal", "key", "outcome", "until", "waiter")
+    __slots__ = ("content", "is_minimal", "key", "outcome", "traceparent", "until", "waiter")
 
-    def __init__(self, body: Any, key: str | None, is_minimal: bool, until: float) -> None:
+    def __init__(self, body: Any, key: str | None, is_minimal: bool, until: float, traceparent: str | None = None) -> None:
         self.content = json_text(body)
         self.key = key
         self.is_minimal = is_minimal
         self.until = until
+        self.traceparent = traceparent
         self.outcome: Any = None
         self.waiter: Any = None
 
@@ -58,7 +59,7 @@ def item_for(
         return None
     if query and any(value is not None for value in query.values()):
         return None
-    key, is_minimal = None, False
+    key, is_minimal, traceparent = None, False, None
     for name, value in (headers or {}).items():
         if value is None:
             continue
@@ -66,9 +67,11 @@ def item_for(
             key = value
         elif name == "Prefer" and value == "return=minimal":
             is_minimal = True
+        elif name == "traceparent" and _is_plain_key(value):
+            traceparent = value
         else:
             return None
-    return Item(body, key, is_minimal, monotonic() + client.timeout)
+    return Item(body, key, is_minimal, monotonic() + client.timeout, traceparent)
 
 
 def is_supported(client: Settings) -> bool:
@@ -90,21 +93,23 @@ def single_request(client: Settings, path: str, item: Item) -> Request:
     headers = {"Idempotency-Key": item.key}
     if item.is_minimal:
         headers["Prefer"] = "return=minimal"
+    if item.traceparent:
+        headers["traceparent"] = item.traceparent
     request = Request(client, "POST", path, item.content, headers)
     request.until = item.until
     return request
 
 
-def batch_request(client: Settings, path: str, batch: Sequence[Item], traceparent: str | None = None) -> Request:
+def batch_request(client: Settings, path: str, batch: Sequence[Item]) -> Request:
     # Drawn for each batch: a prefix kept in memory would repeat after a fork or a restored snapshot of the process.
     prefix = secrets.token_hex(16)
     for number, item in enumerate(batch):
         item.key = item.key or f"{prefix}{number}"
     keys = json_text([item.key for item in batch])
-    content = b'{"items":[%b],"idempotency_keys":%b}' % (b",".join([item.content for item in batch]), keys)
+    traceparents = [item.traceparent for item in batch]
+    traces = b',"traceparents":' + json_text(traceparents) if any(traceparents) else b""
+    content = b'{"items":[%b],"idempotency_keys":%b%b}' % (b",".join([item.content for item in batch]), keys, traces)
     headers = {} if all(item.is_minimal for item in batch) else {"Prefer": "return=representation"}
-    if traceparent:
-        headers["traceparent"] = traceparent
     request = Request(client, "POST", f"{path}:batch", content, headers)
     request.until = min(item.until for item in batch)
     return request

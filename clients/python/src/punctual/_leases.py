@@ -94,6 +94,7 @@ class Leases:
     def finish(self, job: Job, report: Report) -> None:
         """Takes the lock."""
         now = monotonic()
+        job._accepts_output = False
         with self.lock:
             self.running -= 1
             self._learn(job, now)
@@ -128,6 +129,8 @@ class Leases:
             taken.append(finished)
             if len(report) > 1:
                 size += len(json_text(report))
+            if job._output:
+                size += job._output.request_bytes()
         return taken
 
     def return_reports(self, taken: list[Finished]) -> None:

@@ -5,7 +5,7 @@ one job at a time. When a job should stop, its child is asked first. It is kille
 attempt's time limit or the lease ends.
 
 Messages to a child: ("run", lease), ("stop", reason), ("exit", None).
-Messages from a child: ("ready", None), ("progress", value), ("done", report).
+Messages from a child: ("ready", None), ("progress", value), ("log", (lease reference, bytes)), ("done", report).
 """
 
 from __future__ import annotations
@@ -143,7 +143,10 @@ class ProcessRunner:
                     if what == "done":
                         report: Report = value
                         return report
-                    job._progress = value
+                    if what == "progress":
+                        job._progress = value
+                    elif value[0] == job._reference():  # a thread of an earlier job may still write
+                        job._write(value[1])
                 elif not child.process.is_alive():  # a process that the job forked may keep the pipe open
                     raise EOFError
                 if job.stop_reason is None:
@@ -161,13 +164,18 @@ class ProcessRunner:
 
 
 class _ChildJob(Job):
-    """Passes progress on to the parent."""
+    """Passes progress and output on to the parent."""
 
     send: Callable[[str, Any], None]
 
     def progress(self, value: Any) -> None:
         super().progress(value)
         self.send("progress", self._progress)
+
+    def _write(self, data: bytes) -> None:
+        if self._accepts_output:
+            with contextlib.suppress(OSError):  # the parent is gone, and this process ends in a moment
+                self.send("log", (self._reference(), data))
 
 
 def _serve(load: Callable[[], Handlers], pipe: Any) -> None:
@@ -200,7 +208,9 @@ def _serve(load: Callable[[], Handlers], pipe: Any) -> None:
     threading.Thread(target=receive, daemon=True).start()
     send("ready", None)
     while job := jobs.get():
-        send("done", runner.run(job))
+        report = runner.run(job)
+        job._accepts_output = False
+        send("done", report)
     runner.close()
 
 

@@ -1,6 +1,6 @@
 """What the blocking and the asyncio client share: encoding requests, judging responses, choosing nodes and retrying.
 
-Nothing here does I/O. Retries are safe because a POST carries an idempotency key and every other method is idempotent.
+Nothing here waits for I/O. Retries are safe because a POST carries an idempotency key and other methods are idempotent.
 """
 
 from __future__ import annotations
@@ -15,13 +15,14 @@ from time import monotonic
 from typing import Any, Optional, Union, cast
 from urllib.parse import urlencode
 
-from . import _settings
+from . import _leader, _settings
 from ._http import Response
 from .calls import Problem
 from .errors import Refused, Unavailable
 
 _RETRIED = (429, 408, 502, 503, 504, 507)
 _TRY_SECONDS_MAX = 10.0
+_AVOIDED_LEADERS_MAX = 64
 # A field that Punctual's response to a POST always has, by the end of the path. A proxy's own `200 {}` lacks it.
 _EXPECTED_FIELD = {
     "executions": "execution_id",
@@ -29,6 +30,7 @@ _EXPECTED_FIELD = {
     "schedules": "rule",
     "schedules:batch": "items",
     "leases:claim": "leases",
+    "leases:log": "results",
     "leases:renew": "results",
     "leases:report": "results",
 }
@@ -57,16 +59,16 @@ class Backoff:
 
 
 class Nodes:
-    """Chooses the node for the next request: the leader if it is listed and reachable, else any node that responds.
+    """Chooses the node for the next request: the leader if it is reachable, else any listed node that responds.
 
-    Only listed servers are contacted. The address that a leader advertises may bypass a proxy or belong to another network.
     Threads share this without a lock, because a lost update costs only one forwarded request.
     """
 
     now = staticmethod(monotonic)
 
-    def __init__(self, servers: list[str]) -> None:
+    def __init__(self, servers: list[str], tls: ssl.SSLContext | None = None, probes: bool = True) -> None:
         self.servers = servers
+        self._tls, self._probes = tls, probes
         self.current = servers[0]
         #: Whether the latest request failed.
         self.is_failing = False
@@ -75,8 +77,8 @@ class Nodes:
         # For a leader that is not listed under its advertised URL: the servers that forwarded to it.
         self._search: tuple[str, set[str]] = ("", set())
 
-    def responded(self, server: str, leader: str | None) -> None:
-        """`leader` is the X-Leader header, which a node adds when it forwarded the request."""
+    def responded(self, server: str, leader: str | None, leader_id: str | None = None) -> None:
+        """Takes the headers X-Leader and X-Leader-Id, which a node adds when it forwarded the request."""
         self.is_failing = False
         self._avoided.pop(server, None)
         if leader is None or server != self.current:
@@ -89,14 +91,23 @@ class Nodes:
         candidates = [leader] if leader in self.servers else [url for url in self.servers if url not in followers]
         now = self.now()
         self.current = next((url for url in candidates if self._avoided.get(url, (0.0, 0.0))[0] <= now), server)
+        is_due = self._probes and leader not in self.servers and self._avoided.get(leader, (0.0, 0.0))[0] <= now
+        if is_due and leader_id and _leader.may_probe(leader, server):
+            self._avoid(leader)  # keeps other responses from starting the same probe
+            _leader.probe(leader, leader_id, self._tls, lambda: setattr(self, "current", leader))
 
-    def failed(self, server: str) -> None:
-        self.is_failing = True
+    def _avoid(self, server: str) -> None:
+        if len(self._avoided) > len(self.servers) + _AVOIDED_LEADERS_MAX:
+            self._avoided.clear()
         now = self.now()
         until, seconds = self._avoided.get(server, (0.0, 2.5))
         if until <= now:
             seconds = min(seconds * 2, 600.0)
             self._avoided[server] = (now + seconds, seconds)
+
+    def failed(self, server: str) -> None:
+        self.is_failing = True
+        self._avoid(server)
         # Unless another thread has moved on already.
         if self.current == server:
             at = self.servers.index(server) if server in self.servers else -1
@@ -146,7 +157,7 @@ class Request:
         except (ValueError, RecursionError):
             value = None
         if status < 300 and self._is_expected(status, value):
-            self._nodes.responded(server, response.headers.get("x-leader"))
+            self._nodes.responded(server, response.headers.get("x-leader"), response.headers.get("x-leader-id"))
             return value
         is_problem = status >= 400 and isinstance(value, dict) and "code" in value
         problem: Problem = value if is_problem else _not_punctual(server, response)
@@ -195,12 +206,13 @@ class Settings:
         timeout: float = 30.0,
         ssl_context: Optional[ssl.SSLContext] = None,
         batching: bool = True,
+        follow_leader: bool = True,
     ) -> None:
         self.servers = _settings.servers(server)
         self.timeout = timeout
         self._token = _settings.token(token)
         self._ssl = _settings.tls(self.servers, ssl_context)
-        self._nodes = Nodes(self.servers)
+        self._nodes = Nodes(self.servers, self._ssl, follow_leader)
         self._batching = batching
         # Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
         self._singly_until = 0.0

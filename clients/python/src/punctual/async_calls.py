@@ -9,15 +9,21 @@ from typing import Any, Literal, Optional
 from .calls import (
     AddMember,
     AdvanceClock,
+    AppendLogs,
+    AppendLogsResult,
     AuditLinkPage,
     AuditRecordPage,
     Backfill,
+    BackupStatus,
     Brake,
     BrakePage,
     Calendar,
     CalendarPage,
     Cancel,
     CancelResult,
+    Channel,
+    ChannelPage,
+    ChannelTest,
     Claim,
     ClaimResult,
     ClockNow,
@@ -32,26 +38,33 @@ from .calls import (
     DeadLetterGroups,
     DeadLetterLimit,
     DeadLetterResults,
+    ExchangeJwt,
     Execution,
     ExecutionPage,
     Explanation,
     FailLeases,
     Feed,
     FeedEvents,
+    FixDrift,
     Forecast,
     GenerationPage,
+    IndexedLabels,
     KeyLimits,
     KeyLimitsPage,
     KindPause,
     KindPausePage,
     LeaderClock,
     Limits,
+    LogLimit,
+    LogPage,
     Member,
     NewToken,
     NextOccurrences,
+    Notify,
     OccurrenceRecordPage,
     Operation,
     OperationPage,
+    OperationRecordPage,
     Overview,
     Pause,
     PauseSchedule,
@@ -68,6 +81,7 @@ from .calls import (
     Queue,
     QueuePage,
     QueueStats,
+    RedeemCode,
     ReleaseLeases,
     RenewLeases,
     Replay,
@@ -95,6 +109,7 @@ from .calls import (
     SchedulePage,
     SchedulePatch,
     SignedOff,
+    SsoProvider,
     SteerOperation,
     SteerResource,
     StepAnswer,
@@ -204,6 +219,19 @@ class AsyncCalls:
     ) -> Cluster:
         """Shows the cluster's status as the responding node sees it."""
         return await self.call("GET", "/v1/cluster", query={"consistency": consistency, "min_index": min_index})
+
+    async def get_backup_status(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> BackupStatus:
+        """Shows the last good scheduled backup, and why the latest attempt failed."""
+        return await self.call(
+            "GET",
+            "/v1/cluster/backup/status",
+            query={"consistency": consistency, "min_index": min_index},
+        )
 
     async def add_member(self, body: AddMember, *, dry_run: bool | None = None) -> Member:
         """Adds an empty node to the cluster, and responds when it has become a voter."""
@@ -325,6 +353,12 @@ class AsyncCalls:
                 "sync": sync,
             },
         )
+
+    async def fix_drift(self, body: FixDrift, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
+        """Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left
+        out.
+        """
+        return await self.call("POST", "/v1/drift:fix", body, query={"dry_run": dry_run, "reason": reason})
 
     async def get_control_summary(
         self,
@@ -541,6 +575,10 @@ class AsyncCalls:
     async def fail_leases(self, body: FailLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Reports failure."""
         return await self.call("POST", "/v1/leases:fail", body, query={"dry_run": dry_run})
+
+    async def append_logs(self, body: AppendLogs, *, dry_run: bool | None = None) -> AppendLogsResult:
+        """Appends output to the logs of running jobs. It does not renew their leases."""
+        return await self.call("POST", "/v1/leases:log", body, query={"dry_run": dry_run})
 
     async def release_leases(self, body: ReleaseLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Releases leases without using an attempt."""
@@ -777,10 +815,28 @@ class AsyncCalls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> Plan:
-        """Rejects a plan. Changes already applied are not undone."""
+        """Rejects a plan until it is reopened, also if its changes are planned again. Changes already applied are not
+        undone.
+        """
         return await self.call(
             "POST",
             f"/v1/plans/{_part(plan)}:reject",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+        )
+
+    async def reopen_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Lifts the rejection of a plan, or lets a plan continue that a failed wave has stopped."""
+        return await self.call(
+            "POST",
+            f"/v1/plans/{_part(plan)}:reopen",
             body,
             query={"dry_run": dry_run, "reason": reason},
         )
@@ -978,9 +1034,80 @@ class AsyncCalls:
         """Claims work from one queue, waiting for it if necessary."""
         return await self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body, query={"dry_run": dry_run})
 
+    async def get_log_limit(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> LogLimit:
+        """Reads how much of each attempt's log a queue keeps."""
+        return await self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/log-limit",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_log_limit(
+        self,
+        queue: str,
+        body: LogLimit,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> LogLimit:
+        """Sets how much of each attempt's log a queue keeps; `{}` restores the default."""
+        return await self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/log-limit",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_queue_notify(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Notify:
+        """Reads the notification settings of a queue."""
+        return await self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/notify",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_queue_notify(
+        self,
+        queue: str,
+        body: Notify,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+    ) -> Notify:
+        """Names the channels that hear about all jobs in a queue; `{}` removes them. Each job uses its own tenant's
+        channels.
+        """
+        return await self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/notify",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     async def report_scan(self, queue: str, body: ScanReport, *, dry_run: bool | None = None) -> ScanAnswer:
         """Used by a provider's worker to report all of the provider's jobs."""
         return await self.call("POST", f"/v1/queues/{_part(queue)}/scans:report", body, query={"dry_run": dry_run})
+
+    async def request_scan(self, queue: str, *, dry_run: bool | None = None) -> None:
+        """Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting."""
+        return await self.call("POST", f"/v1/queues/{_part(queue)}/scans:request", query={"dry_run": dry_run})
 
     async def queue_stats(
         self,
@@ -1131,10 +1258,26 @@ class AsyncCalls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> ResourceSpecPage:
-        """Lists the kept versions of a resource, newest first."""
+        """Lists the kept versions of a resource, newest first, also after it was deleted."""
         return await self.call(
             "GET",
             f"/v1/resources/{_part(resource)}/history",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def list_resource_operations(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> OperationRecordPage:
+        """Lists the latest operations of a schedule at a provider, newest first."""
+        return await self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}/operations",
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
         )
 
@@ -1171,6 +1314,20 @@ class AsyncCalls:
     async def preview_schedule(self, body: Preview) -> PreviewResult:
         """Previews a rule without storing it."""
         return await self.call("POST", "/v1/schedules:preview", body)
+
+    async def get_sso(self) -> SsoProvider:
+        """Shows where people sign in with OpenID Connect."""
+        return await self.call("GET", "/v1/sso")
+
+    async def exchange_jwt(self, body: ExchangeJwt, *, dry_run: bool | None = None) -> NewToken:
+        """Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token."""
+        return await self.call("POST", "/v1/sso:exchange", body, query={"dry_run": dry_run})
+
+    async def redeem_code(self, body: RedeemCode) -> NewToken:
+        """Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run,
+        because a code works only once.
+        """
+        return await self.call("POST", "/v1/sso:redeem", body)
 
     async def list_tenants(
         self,
@@ -1306,7 +1463,9 @@ class AsyncCalls:
         if_match: str | None = None,
         if_none_match: str | None = None,
     ) -> Calendar:
-        """Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move."""
+        """Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the
+        times that would change.
+        """
         return await self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
@@ -1332,6 +1491,95 @@ class AsyncCalls:
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
         )
 
+    async def list_channels(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ChannelPage:
+        """Lists channels by name."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/channels",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    async def delete_channel(
+        self,
+        tenant: str,
+        channel: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> None:
+        """Deletes a channel. Jobs that still name it notify only their other channels."""
+        return await self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}",
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    async def get_channel(
+        self,
+        tenant: str,
+        channel: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Channel:
+        """Reads a channel, and whether it delivers."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_channel(
+        self,
+        tenant: str,
+        channel: str,
+        body: Channel,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> Channel:
+        """Creates or replaces a channel for notifications."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    async def test_channel(
+        self,
+        tenant: str,
+        channel: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> ChannelTest:
+        """Sends a test message and waits for the result. A dry run sends nothing."""
+        return await self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:test",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     async def list_dead_letters(
         self,
         tenant: str,
@@ -1352,6 +1600,7 @@ class AsyncCalls:
         finished_from: str | None = None,
         finished_to: str | None = None,
         prefix: str | None = None,
+        contains: str | None = None,
     ) -> ExecutionPage:
         """Lists dead letters."""
         return await self.call(
@@ -1374,6 +1623,7 @@ class AsyncCalls:
                 "finished_from": finished_from,
                 "finished_to": finished_to,
                 "prefix": prefix,
+                "contains": contains,
             },
         )
 
@@ -1447,6 +1697,7 @@ class AsyncCalls:
         finished_from: str | None = None,
         finished_to: str | None = None,
         prefix: str | None = None,
+        contains: str | None = None,
         state: str | None = None,
     ) -> ExecutionPage:
         """Lists executions."""
@@ -1470,6 +1721,7 @@ class AsyncCalls:
                 "finished_from": finished_from,
                 "finished_to": finished_to,
                 "prefix": prefix,
+                "contains": contains,
                 "state": state,
             },
         )
@@ -1528,6 +1780,32 @@ class AsyncCalls:
             query={"consistency": consistency, "min_index": min_index, "wait_ms": wait_ms, "view": view},
         )
 
+    async def get_execution_logs(
+        self,
+        tenant: str,
+        execution: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        attempt: str | None = None,
+        cursor: str | None = None,
+        tail_bytes: int | None = None,
+        wait_ms: int | None = None,
+    ) -> LogPage:
+        """Reads a page of an execution's log, or waits for more. The token must be able to see payloads."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}/logs",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "attempt": attempt,
+                "cursor": cursor,
+                "tail_bytes": tail_bytes,
+                "wait_ms": wait_ms,
+            },
+        )
+
     async def cancel_execution(
         self,
         tenant: str,
@@ -1549,7 +1827,7 @@ class AsyncCalls:
         )
 
     async def explain_execution(self, tenant: str, execution: str) -> Explanation:
-        """Explains what an execution is waiting for: each gate, who closed it and when, and when it opens."""
+        """Explains what an execution is waiting for: each pause or limit that blocks it, who set it, and when it ends."""
         return await self.call("GET", f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:explain")
 
     async def replay_execution(
@@ -1562,7 +1840,9 @@ class AsyncCalls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Execution:
-        """Runs a dead letter again, as a new execution with the same payload and settings."""
+        """Runs a dead letter again, as a new execution with the same payload and settings. With `force`, it runs any
+        finished execution again.
+        """
         return await self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:replay",
@@ -1629,6 +1909,38 @@ class AsyncCalls:
             body,
             query={"dry_run": dry_run, "reason": reason, "keep_latest": keep_latest},
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
+        )
+
+    async def get_indexed_labels(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> IndexedLabels:
+        """Shows the labels that a tenant indexes."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/indexed-labels",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_indexed_labels(
+        self,
+        tenant: str,
+        body: IndexedLabels,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> IndexedLabels:
+        """Sets the labels that are indexed for fast searches. Existing executions are indexed in the background."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/indexed-labels",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
         )
 
     async def list_keys(
@@ -1784,6 +2096,39 @@ class AsyncCalls:
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:resume",
             body,
             query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    async def get_tenant_notify(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Notify:
+        """Reads the notification settings of a tenant."""
+        return await self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/notify",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    async def put_tenant_notify(
+        self,
+        tenant: str,
+        body: Notify,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+    ) -> Notify:
+        """Names the channels that hear about all jobs of a tenant; `{}` removes them."""
+        return await self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/notify",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -2283,7 +2628,9 @@ class AsyncCalls:
         cursor: str | None = None,
         idempotency_key: str | None = None,
     ) -> Tzdata:
-        """Activates zone data on all nodes; schedules are replanned. A dry run lists what would move."""
+        """Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that
+        would change.
+        """
         return await self.call(
             "PUT",
             "/v1/tzdata",
@@ -2298,12 +2645,13 @@ class AsyncCalls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
         count: int | None = None,
+        tenant: str | None = None,
     ) -> UpcomingOccurrences:
         """Lists upcoming occurrences, by time."""
         return await self.call(
             "GET",
             "/v1/upcoming",
-            query={"consistency": consistency, "min_index": min_index, "count": count},
+            query={"consistency": consistency, "min_index": min_index, "count": count, "tenant": tenant},
         )
 
     async def list_workers(self, *, page_size: int | None = None, cursor: str | None = None) -> WorkerPage:

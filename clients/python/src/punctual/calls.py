@@ -48,6 +48,24 @@ class AdvanceClock(TypedDict):
     """
 
 
+class AppendLogs(TypedDict):
+    """Request body of `leases:log`."""
+
+    logs: list[LogItem]
+    """The output, at most 1,000 items. Items of one lease must be in order."""
+    worker_id: str
+    """Id of the worker, as in its claims."""
+
+
+class AppendLogsResult(TypedDict):
+    """Response body of `leases:log`."""
+
+    results: list[LogItemResult]
+    """One result for each item, in request order."""
+    retry_after_ms: int
+    """Above 0 if a rate limit left some output unstored. Wait this long before the next append."""
+
+
 class Approvers(TypedDict):
     """Who has to approve a plan."""
 
@@ -142,6 +160,8 @@ class AuditRecord(TypedDict):
     """Who: a name, `anonymous`, or `leader` for the server itself."""
     at: Instant
     """When it was done, on the cluster's clock."""
+    detail: str | None
+    """The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads."""
     filter: str | None
     """For `operation.create`: the bulk operation's action and filter, such as `replay kind="mail"`. Otherwise `null`."""
     id: str
@@ -187,6 +207,23 @@ class Backlog(TypedDict):
     """
     waiting: int
     """Executions that are due later."""
+
+
+class BackupStatus(TypedDict):
+    """Response body of `GET /v1/cluster/backup/status`."""
+
+    age_ms: int | None
+    """The age of that backup in milliseconds."""
+    error: str | None
+    """Why the latest attempt failed; `null` if it succeeded."""
+    name: str | None
+    """The name of that backup."""
+    node: int | None
+    """The node that took that backup."""
+    scheduled: bool
+    """Whether the responding node's configuration has a backup schedule."""
+    succeeded_at: Instant | None
+    """When the last good scheduled backup was taken; `null` if there is none."""
 
 
 # What holds a step back.
@@ -339,6 +376,50 @@ class ChangeWindow(TypedDict):
     """The time zone for `cron`. Default: UTC."""
 
 
+# A named destination for a tenant's notifications. In `url`, `key`, `password`, `headers` and `body`, `${NAME}` is
+# replaced by the secret of that name. Responses include those fields only if the token may see payloads.
+Channel = TypedDict("Channel", {
+    "body": "NotRequired[Json]",
+    "channel": "NotRequired[str | None]",
+    "from": "NotRequired[str | None]",
+    "headers": "NotRequired[dict[str, str] | None]",
+    "key": "NotRequired[str | None]",
+    "log_lines": "NotRequired[int | None]",
+    "password": "NotRequired[str | None]",
+    "revision": "NotRequired[str | None]",
+    "sign": "NotRequired[str | None]",
+    "status": "NotRequired[ChannelStatus | None]",
+    "to": "NotRequired[list[str] | None]",
+    "type": "NotRequired[str | None]",
+    "url": "NotRequired[str | None]",
+    "username": "NotRequired[str | None]",
+})
+
+
+class ChannelStatus(TypedDict):
+    """Whether a channel delivers."""
+
+    delivered_at: Instant | None
+    """When the channel last delivered a message."""
+    error: str | None
+    """The latest error, while deliveries fail."""
+    failing_since: Instant | None
+    """Since when deliveries fail. `null`: the latest attempt did not fail."""
+    warnings: list[Warning]
+    """Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists."""
+
+
+class ChannelTest(TypedDict):
+    """The result of sending a test message."""
+
+    delivered: bool
+    """Whether the service accepted the message."""
+    error: str | None
+    """Why the message was not delivered."""
+    execution_id: str
+    """The execution that sent the message."""
+
+
 class ChildPlan(TypedDict):
     """Up to 1,000 changes of a larger plan."""
 
@@ -361,6 +442,10 @@ class Claim(TypedDict):
     """
     lease_ms: NotRequired[int | None]
     """Length of each lease: 1 s to 24 h."""
+    logs: NotRequired[list[LogItem]]
+    """The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+    exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+    """
     max: NotRequired[int | None]
     """Maximum number of leases to return, up to 1,000."""
     max_bytes: NotRequired[int | None]
@@ -388,6 +473,8 @@ class Claim(TypedDict):
 class ClaimResult(TypedDict):
     """The response to a claim."""
 
+    accepts_logs: bool
+    """Whether the cluster stores logs. It does once all nodes are upgraded."""
     drain: bool
     """An operator is draining this worker: it should stop claiming, finish its work and sign off."""
     leases: list[Lease]
@@ -473,6 +560,17 @@ class ClusterLimits(TypedDict):
     """How many tenants there are."""
 
 
+class CollectionSummary(TypedDict):
+    """The health of one collection."""
+
+    drift_age_ms: int
+    """Age of the oldest drift that is not ignored."""
+    resources: dict[str, int]
+    """Number of resources by `health`. States without resources are omitted."""
+    unfinished_plans: list[str]
+    """Ids of the plans that are partly applied and have made no progress for 10 seconds."""
+
+
 class CompleteItem(TypedDict):
     """One lease whose work is done, with its result."""
 
@@ -491,6 +589,10 @@ class CompleteLeases(TypedDict):
 
     leases: list[CompleteItem]
     """The completed leases, at most 1,000; each has its own result."""
+    logs: NotRequired[list[LogItem]]
+    """The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+    exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+    """
     worker_id: str
     """Id of the worker, as in its claims."""
 
@@ -499,13 +601,15 @@ class Concern(TypedDict):
     """A problem that needs attention."""
 
     condition: str
-    """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `awaiting_approval`, or a sync state."""
+    """In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a
+    sync state.
+    """
     count: int
     """How many executions, resources or plans it is about, where that is known; else 0."""
     detail: str
     """A human-readable description."""
     id: str
-    """Name of the group, schedule, queue, operation or provider; empty for the cluster."""
+    """Name of the group, schedule, queue, operation, provider or channel; empty for the cluster itself."""
     object: ConcernObject
     """The kind of thing that `id` names."""
     tenant: str | None
@@ -527,6 +631,8 @@ class ControlSummary(TypedDict):
     """Operations whose step is due."""
     backlog_age_ms: int
     """How long the oldest of these steps has been due."""
+    collections: dict[str, CollectionSummary]
+    """The counts of each collection, by its name."""
     denials: dict[str, int]
     """Plans of the last hour that are denied, and operations that are, by rule."""
     drift_age_ms: int
@@ -599,10 +705,16 @@ class CreateRollback(TypedDict):
 class CreateToken(TypedDict):
     """Request body of `POST /v1/tokens` and of `:mint`."""
 
+    collections: NotRequired[list[str] | None]
+    """For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in
+    `*`. `null` means none, or the parent's collections.
+    """
     expires_in: NotRequired[Span | None]
     """From 1s to 3650d."""
     payloads: NotRequired[bool | None]
     """Show payloads, results, progress and errors to its holder (default: no)."""
+    providers: NotRequired[list[str] | None]
+    """External providers that the token can use in those collections, in the same format."""
     queues: NotRequired[list[str] | None]
     """Queues that the token can access, in the same format as `tenants`."""
     roles: NotRequired[list[Role] | None]
@@ -736,6 +848,13 @@ DstGap = Literal["run_after", "shift", "skip"]
 
 # Which pass of a repeated local time fires.
 DstOverlap = Literal["first", "second", "both"]
+
+
+class ExchangeJwt(TypedDict):
+    """Request body of `POST /v1/sso:exchange`."""
+
+    jwt: NotRequired[str]
+    """A signed JWT from an issuer that `oidc.machines` trusts."""
 
 
 class Execution(TypedDict):
@@ -939,6 +1058,10 @@ class FailLeases(TypedDict):
 
     leases: list[FailItem]
     """The failed leases, at most 1,000; each has its own result."""
+    logs: NotRequired[list[LogItem]]
+    """The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+    exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+    """
     worker_id: str
     """Id of the worker, as in its claims."""
 
@@ -1033,6 +1156,15 @@ FinalReason = Literal[
 ]
 
 
+class FixDrift(TypedDict):
+    """Request body of `POST /v1/drift:fix`."""
+
+    collection: str
+    """The collection to repair."""
+    provider: NotRequired[str | None]
+    """Repair only the resources at this provider."""
+
+
 class Forecast(TypedDict):
     """Response body of `/v1/forecast`: occurrences by minute."""
 
@@ -1125,6 +1257,19 @@ class HttpCall(TypedDict):
     """
 
 
+class IndexedLabels(TypedDict):
+    """The labels that a tenant indexes. Listing executions by `label=NAME=VALUE` uses the index of that label instead
+    of a scan.
+    """
+
+    building: NotRequired[list[str]]
+    """The labels for which existing executions are still being indexed. Searches by these labels still scan. Default:
+    `[]`.
+    """
+    labels: NotRequired[list[str]]
+    """Names of up to 4 labels. An empty list removes all of the tenant's indexes. Default: `[]`."""
+
+
 # RFC 3339; any offset is accepted, answers are in UTC with milliseconds.
 Instant = str
 
@@ -1136,6 +1281,21 @@ class ItemStatus(TypedDict):
     """The error if the item was rejected, otherwise `null`."""
     status: int
     """The HTTP status that the same request would have got alone."""
+
+
+class JobRuns(TypedDict):
+    """What a provider's run history says about one job. Times are by the provider's clock."""
+
+    error: NotRequired[str | None]
+    """That run's error, if it failed."""
+    finished_at: NotRequired[Instant | None]
+    """When that run finished."""
+    running: NotRequired[bool | None]
+    """Whether a run is in progress."""
+    started_at: NotRequired[Instant | None]
+    """When the latest run started."""
+    succeeded: NotRequired[bool | None]
+    """Whether the latest finished run succeeded. `null`: no run has finished."""
 
 
 # Any JSON value, kept as it was sent.
@@ -1301,6 +1461,75 @@ class LinkedRecord(TypedDict):
     """Name of the object; `tenant/name` if a tenant owns it."""
 
 
+class LogEntry(TypedDict):
+    """Consecutive output of one attempt. It need not end at the end of a line."""
+
+    attempt: int
+    """Number of the attempt."""
+    dropped_bytes: int
+    """Bytes that were dropped directly before this entry, because of a size or rate limit."""
+    offset: int
+    """Position in the output of its lease, in bytes."""
+    text: str
+    """The output, safe for a terminal: it has no control characters except newline, tab and colour codes. It is not
+    escaped for HTML.
+    """
+
+
+class LogItem(TypedDict):
+    """Output of a job. Each lease has one log, in which stdout and stderr are merged."""
+
+    attempt: int
+    """The lease's attempt number."""
+    data: NotRequired[str | None]
+    """The output in base64, for any bytes."""
+    execution_id: str
+    """The lease's execution id."""
+    fencing_token: int
+    """The lease's fencing token. If that lease has ended, nothing is stored."""
+    offset: int
+    """Bytes that the job wrote under this lease before this item. The server ignores bytes that it already has, and
+    shows skipped bytes as dropped.
+    """
+    text: NotRequired[str | None]
+    """The output as text. Give either `text` or `data`."""
+
+
+class LogItemResult(TypedDict):
+    """The result of one item of `leases:log`."""
+
+    attempt: int
+    """Number of the attempt, from the request."""
+    execution_id: str
+    """Id of the execution, from the request."""
+    fencing_token: int
+    """Fencing token, from the request."""
+    next_offset: int
+    """Output before this offset need not be sent again; 0 if nothing of the item was accepted."""
+    status: ReportStatus
+    """Whether the lease is still live."""
+
+
+class LogLimit(TypedDict):
+    """How much of each attempt's log a queue keeps."""
+
+    max_bytes: NotRequired[int | None]
+    """A longer log keeps its start and its end. 0 turns logs off; `null` means the default, 1 MiB."""
+
+
+class LogPage(TypedDict):
+    """A page of an execution's log."""
+
+    entries: list[LogEntry]
+    """The output, in order."""
+    finished: bool
+    """The log is complete: nothing will follow this page."""
+    more: bool
+    """More output can be read now."""
+    next_cursor: str
+    """Where the next page starts. It is valid on every node."""
+
+
 # Why the lease named in a request has ended.
 LostReason = Literal[
     "lease_expired",
@@ -1460,15 +1689,18 @@ class Notify(TypedDict):
 
     at_most_every: NotRequired[Span | None]
     """From 0s to 30d."""
+    channels: NotRequired[list[str] | None]
+    """Names of the channels to notify. They belong to the job's tenant."""
     http: NotRequired[HttpCall | None]
     """An HTTP request for a node to send with the event as its body, instead of `kind`. Omitted in the basic view."""
     kind: NotRequired[str | None]
-    """The kind of the notification executions. Default: `notice`."""
+    """The kind of the notification executions for your own worker. Default without `channels` and `http`: `notice`."""
     on: NotRequired[list[str] | None]
-    """Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired) and `succeeded`. Schedules also have
-    `skipped`, `paused_itself` and `not_succeeded_within:2h` (with any duration). Circuit breakers have
-    `brake_engaged` and `brake_released`. With `http`, the default is `failed`, or `brake_engaged` for a circuit
-    breaker.
+    """Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`,
+    `running_longer_than:1h` (with any duration) and `recovered` (the first success after a notification about a
+    problem). Schedules also have `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have
+    `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`, or both events of
+    a circuit breaker. With only `http`, it is the first of those.
     """
     queue: NotRequired[str | None]
     """The queue for the notifications."""
@@ -1630,6 +1862,23 @@ class OperationObstacle(TypedDict):
     """A human-readable explanation."""
 
 
+class OperationRecord(TypedDict):
+    """A current or earlier operation of a schedule at a provider."""
+
+    author: str
+    """The author of its plan, the person who requested the repair, or `automatic repair`."""
+    created_at: Instant
+    """When the operation started."""
+    operation_id: str
+    """A unique id that is never reused."""
+    purpose: StepPurpose
+    """Why the operation was started."""
+    resource_version: int
+    """The version that the operation applies."""
+    status: StepStatus
+    """Its status. An operation that was replaced before it ended is `cancelled`."""
+
+
 # The state of an operation.
 OperationState = Literal["running", "paused", "done", "aborted"]
 
@@ -1735,6 +1984,11 @@ class Plan(TypedDict):
     kept: list[str]
     """The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off.
     Present only in the response that creates the plan.
+    """
+    outcome: NotRequired[str | None]
+    """For a plan whose `status` is `succeeded`, the state of the resources that it was the last to change: `healthy`,
+    `pending` (providers are still being updated), `partial` (some are not healthy) or `failed` (none is healthy).
+    `null` for other plans, and if later plans have changed all of its resources.
     """
     plan_hash: str
     """SHA-256 of what it does."""
@@ -1864,6 +2118,8 @@ class PolicyRules(TypedDict):
     """From 1s to 3650d."""
     require: NotRequired[list[str] | None]
     """Fields that must be set to something other than their default, such as `spec.labels.team`."""
+    waves: NotRequired[PolicyWaves | None]
+    """Applies a plan's changes at providers in waves, and stops the plan when too many fail."""
     windows: NotRequired[list[ChangeWindow] | None]
     """Changes are applied only while one of them is open."""
 
@@ -1881,6 +2137,8 @@ class PolicyScope(TypedDict):
     """Kinds of manifests."""
     labels: NotRequired[dict[str, str] | None]
     """Labels of a schedule, each with a glob of its value."""
+    operations: NotRequired[list[StepPurpose] | None]
+    """Kinds of changes: `delete`, `move`, `repair` (restores the stored version), or `apply` (any other change)."""
     providers: NotRequired[list[str] | None]
     """Globs of a manifest's `provider`."""
     regions: NotRequired[list[str] | None]
@@ -1921,6 +2179,17 @@ class PolicyVersion(TypedDict):
     """Also `retired` when a later version has taken effect."""
     version: int
     """The version of its resource."""
+
+
+class PolicyWaves(TypedDict):
+    """A rollout in waves. Each wave starts when the providers have finished the previous one."""
+
+    first: NotRequired[int | None]
+    """Number of changes in the first wave. Default: 1."""
+    max_failures: NotRequired[int | None]
+    """The plan stops when more changes than this have failed, or when all of its first wave has. Default: 0."""
+    size: NotRequired[int | None]
+    """Number of changes in each later wave. Default: all remaining changes."""
 
 
 class Preference(TypedDict):
@@ -2070,6 +2339,10 @@ class ProviderJob(TypedDict):
     """`owner` of the last mutation; `null`: it has no marker."""
     problem: NotRequired[str | None]
     """Why the provider will not run it."""
+    runs: NotRequired[JobRuns | None]
+    """The job's run history. Send `{}` if the job has not run yet, and `null` if the provider keeps no history. Always
+    `null` in responses.
+    """
     spec: NotRequired[Json]
     """The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read
     payloads.
@@ -2254,6 +2527,15 @@ class ReconciliationCheckpoint(TypedDict):
     """When it was last seen, alone or by a complete scan."""
 
 
+class RedeemCode(TypedDict):
+    """Request body of `POST /v1/sso:redeem`."""
+
+    code: NotRequired[str]
+    """The authorization code from the identity provider."""
+    code_verifier: NotRequired[str]
+    """The PKCE code verifier. The request's `nonce` must have been the base64url SHA-256 hash of `nonce:` and this value."""
+
+
 class ReleaseItem(TypedDict):
     """One lease to release. It does not count as an attempt."""
 
@@ -2274,6 +2556,10 @@ class ReleaseLeases(TypedDict):
 
     leases: list[ReleaseItem]
     """The leases to release, at most 1,000; each has its own result."""
+    logs: NotRequired[list[LogItem]]
+    """The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+    exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+    """
     worker_id: str
     """Id of the worker, as in its claims."""
 
@@ -2347,6 +2633,10 @@ class ReportLeases(TypedDict):
 
     leases: list[ReportItem]
     """The outcomes of the leases, at most 1,000; each has its own result."""
+    logs: NotRequired[list[LogItem]]
+    """The last output of the reported leases, at most 1,000 items. It is stored before the reports, or dropped if it
+    exceeds a rate limit. Send it only if the lease's claim returned `accepts_logs`. Default: `[]`.
+    """
     worker_id: str
     """Id of the worker, as in its claims."""
 
@@ -2421,6 +2711,10 @@ class ResourceHealth(TypedDict):
     """Automatic repairs in the last hour."""
     fresh: bool
     """It was observed within three scan periods."""
+    health: str
+    """The resource's overall state. Only `in_sync` is healthy. It equals `sync`, unless the job matches its manifest
+    and is `failing`, `not_running` or `paused`.
+    """
     observed: ReconciliationCheckpoint | None
     """What was last seen at the provider; `null` for this scheduler's own objects."""
     operation: ResourceOperation | None
@@ -2433,6 +2727,8 @@ class ResourceHealth(TypedDict):
     """Why the resource is quarantined. No requests are sent for a quarantined resource."""
     resource: str
     """Kind and name, such as `Schedule/billing/close-day`."""
+    run_problem: str | None
+    """Why the job is `failing` or `not_running`. It includes the run's error if the token can read payloads."""
     spec_hash: str
     """SHA-256 of the desired state."""
     sync: SyncState
@@ -2996,6 +3292,17 @@ SkipReason = Literal["paused", "overlap", "misfire", "calendar", "dst_gap", "quo
 Span = str
 
 
+class SsoProvider(TypedDict):
+    """Where people sign in."""
+
+    authorization_url: str
+    """The URL to open in a browser. Append the parameters `state`, `nonce`, `code_challenge` and
+    `code_challenge_method=S256`.
+    """
+    issuer: str
+    """The URL of the OpenID Connect issuer."""
+
+
 class SteerOperation(TypedDict):
     """Request body of `:pause`, `:resume` and `:abort` of an operation; optional."""
 
@@ -3070,6 +3377,10 @@ class SubmitBatch(TypedDict):
     """
     items: list[SubmitExecution]
     """The submissions, at most 1,000."""
+    traceparents: NotRequired[list[str | None] | None]
+    """One W3C trace context or `null` for each item. It replaces the request's `traceparent` header for that item. An
+    invalid one is ignored.
+    """
 
 
 class SubmitBatchResult(TypedDict):
@@ -3142,11 +3453,15 @@ class SubmitResult(TypedDict):
     """The result of one submission in a batch."""
 
     etag: NotRequired[str | None]
-    """The execution's `ETag`. Present together with `execution`."""
+    """The execution's `ETag`. Present together with `execution` or `like_previous`."""
     execution: NotRequired[Execution | None]
     """The response body that the item would have received alone. Present only with `Prefer: return=representation`."""
     execution_id: str | None
     """Id of the new or existing execution; `null` if the item was rejected."""
+    like_previous: NotRequired[bool | None]
+    """Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution
+    equals that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
+    """
     outcome: str | None
     """`created`, `existing` or `replaced`; `null` if the item was rejected."""
     replayed: NotRequired[bool | None]
@@ -3303,6 +3618,10 @@ class Timeouts(TypedDict):
 class Token(TypedDict):
     """An API token, without its secret."""
 
+    collections: list[str] | None
+    """For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in
+    `*`. `null` means none, or the parent's collections.
+    """
     created_at: Instant | None
     """When it was created."""
     expires_at: Instant | None
@@ -3313,6 +3632,8 @@ class Token(TypedDict):
     """The token that this one was derived from. This token ends when its parent does."""
     payloads: bool
     """Whether the token can read payloads, results, progress and errors."""
+    providers: list[str] | None
+    """External providers that the token can use in those collections, in the same format."""
     queues: list[str] | None
     """Queues that the token can access, in the same format as `tenants`; `null` means all."""
     roles: list[Role]
@@ -3530,6 +3851,13 @@ class CalendarPage(TypedDict):
     next_cursor: str | None
 
 
+class ChannelPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[Channel]
+    next_cursor: str | None
+
+
 class ExecutionPage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
@@ -3569,6 +3897,13 @@ class OperationPage(TypedDict):
     """One page; `next_cursor` is None on the last."""
 
     items: list[Operation]
+    next_cursor: str | None
+
+
+class OperationRecordPage(TypedDict):
+    """One page; `next_cursor` is None on the last."""
+
+    items: list[OperationRecord]
     next_cursor: str | None
 
 
@@ -3749,6 +4084,15 @@ class Calls:
         """Shows the cluster's status as the responding node sees it."""
         return self.call("GET", "/v1/cluster", query={"consistency": consistency, "min_index": min_index})
 
+    def get_backup_status(
+        self,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> BackupStatus:
+        """Shows the last good scheduled backup, and why the latest attempt failed."""
+        return self.call("GET", "/v1/cluster/backup/status", query={"consistency": consistency, "min_index": min_index})
+
     def add_member(self, body: AddMember, *, dry_run: bool | None = None) -> Member:
         """Adds an empty node to the cluster, and responds when it has become a voter."""
         return self.call("POST", "/v1/cluster/members", body, query={"dry_run": dry_run})
@@ -3865,6 +4209,12 @@ class Calls:
                 "sync": sync,
             },
         )
+
+    def fix_drift(self, body: FixDrift, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
+        """Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left
+        out.
+        """
+        return self.call("POST", "/v1/drift:fix", body, query={"dry_run": dry_run, "reason": reason})
 
     def get_control_summary(
         self,
@@ -4081,6 +4431,10 @@ class Calls:
     def fail_leases(self, body: FailLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Reports failure."""
         return self.call("POST", "/v1/leases:fail", body, query={"dry_run": dry_run})
+
+    def append_logs(self, body: AppendLogs, *, dry_run: bool | None = None) -> AppendLogsResult:
+        """Appends output to the logs of running jobs. It does not renew their leases."""
+        return self.call("POST", "/v1/leases:log", body, query={"dry_run": dry_run})
 
     def release_leases(self, body: ReleaseLeases, *, dry_run: bool | None = None) -> ReportResults:
         """Releases leases without using an attempt."""
@@ -4303,8 +4657,21 @@ class Calls:
         dry_run: bool | None = None,
         reason: str | None = None,
     ) -> Plan:
-        """Rejects a plan. Changes already applied are not undone."""
+        """Rejects a plan until it is reopened, also if its changes are planned again. Changes already applied are not
+        undone.
+        """
         return self.call("POST", f"/v1/plans/{_part(plan)}:reject", body, query={"dry_run": dry_run, "reason": reason})
+
+    def reopen_plan(
+        self,
+        plan: str,
+        body: PlanDecision,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+    ) -> Plan:
+        """Lifts the rejection of a plan, or lets a plan continue that a failed wave has stopped."""
+        return self.call("POST", f"/v1/plans/{_part(plan)}:reopen", body, query={"dry_run": dry_run, "reason": reason})
 
     def create_rollback(self, body: CreateRollback, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
         """Creates a plan that restores earlier versions and pins the versions that it replaces."""
@@ -4488,9 +4855,80 @@ class Calls:
         """Claims work from one queue, waiting for it if necessary."""
         return self.call("POST", f"/v1/queues/{_part(queue)}/leases:claim", body, query={"dry_run": dry_run})
 
+    def get_log_limit(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> LogLimit:
+        """Reads how much of each attempt's log a queue keeps."""
+        return self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/log-limit",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_log_limit(
+        self,
+        queue: str,
+        body: LogLimit,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> LogLimit:
+        """Sets how much of each attempt's log a queue keeps; `{}` restores the default."""
+        return self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/log-limit",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def get_queue_notify(
+        self,
+        queue: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Notify:
+        """Reads the notification settings of a queue."""
+        return self.call(
+            "GET",
+            f"/v1/queues/{_part(queue)}/notify",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_queue_notify(
+        self,
+        queue: str,
+        body: Notify,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+    ) -> Notify:
+        """Names the channels that hear about all jobs in a queue; `{}` removes them. Each job uses its own tenant's
+        channels.
+        """
+        return self.call(
+            "PUT",
+            f"/v1/queues/{_part(queue)}/notify",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def report_scan(self, queue: str, body: ScanReport, *, dry_run: bool | None = None) -> ScanAnswer:
         """Used by a provider's worker to report all of the provider's jobs."""
         return self.call("POST", f"/v1/queues/{_part(queue)}/scans:report", body, query={"dry_run": dry_run})
+
+    def request_scan(self, queue: str, *, dry_run: bool | None = None) -> None:
+        """Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting."""
+        return self.call("POST", f"/v1/queues/{_part(queue)}/scans:request", query={"dry_run": dry_run})
 
     def queue_stats(
         self,
@@ -4641,10 +5079,26 @@ class Calls:
         page_size: int | None = None,
         cursor: str | None = None,
     ) -> ResourceSpecPage:
-        """Lists the kept versions of a resource, newest first."""
+        """Lists the kept versions of a resource, newest first, also after it was deleted."""
         return self.call(
             "GET",
             f"/v1/resources/{_part(resource)}/history",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def list_resource_operations(
+        self,
+        resource: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> OperationRecordPage:
+        """Lists the latest operations of a schedule at a provider, newest first."""
+        return self.call(
+            "GET",
+            f"/v1/resources/{_part(resource)}/operations",
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
         )
 
@@ -4681,6 +5135,20 @@ class Calls:
     def preview_schedule(self, body: Preview) -> PreviewResult:
         """Previews a rule without storing it."""
         return self.call("POST", "/v1/schedules:preview", body)
+
+    def get_sso(self) -> SsoProvider:
+        """Shows where people sign in with OpenID Connect."""
+        return self.call("GET", "/v1/sso")
+
+    def exchange_jwt(self, body: ExchangeJwt, *, dry_run: bool | None = None) -> NewToken:
+        """Exchanges a JWT from a trusted issuer, such as a CI system or Kubernetes, for a short-lived token."""
+        return self.call("POST", "/v1/sso:exchange", body, query={"dry_run": dry_run})
+
+    def redeem_code(self, body: RedeemCode) -> NewToken:
+        """Finishes a person's sign-in: redeems an authorization code for a short-lived token. It has no dry run,
+        because a code works only once.
+        """
+        return self.call("POST", "/v1/sso:redeem", body)
 
     def list_tenants(
         self,
@@ -4816,7 +5284,9 @@ class Calls:
         if_match: str | None = None,
         if_none_match: str | None = None,
     ) -> Calendar:
-        """Creates or replaces a calendar; its schedules are replanned. A dry run lists what would move."""
+        """Creates or replaces a calendar, and recomputes the times of the schedules that use it. A dry run lists the
+        times that would change.
+        """
         return self.call(
             "PUT",
             f"/v1/tenants/{_part(tenant)}/calendars/{_part(calendar)}",
@@ -4842,6 +5312,95 @@ class Calls:
             query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
         )
 
+    def list_channels(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        page_size: int | None = None,
+        cursor: str | None = None,
+    ) -> ChannelPage:
+        """Lists channels by name."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/channels",
+            query={"consistency": consistency, "min_index": min_index, "page_size": page_size, "cursor": cursor},
+        )
+
+    def delete_channel(
+        self,
+        tenant: str,
+        channel: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+    ) -> None:
+        """Deletes a channel. Jobs that still name it notify only their other channels."""
+        return self.call(
+            "DELETE",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}",
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match},
+        )
+
+    def get_channel(
+        self,
+        tenant: str,
+        channel: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Channel:
+        """Reads a channel, and whether it delivers."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_channel(
+        self,
+        tenant: str,
+        channel: str,
+        body: Channel,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+        if_match: str | None = None,
+        if_none_match: str | None = None,
+    ) -> Channel:
+        """Creates or replaces a channel for notifications."""
+        return self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
+            headers={"Idempotency-Key": idempotency_key, "If-Match": if_match, "If-None-Match": if_none_match},
+        )
+
+    def test_channel(
+        self,
+        tenant: str,
+        channel: str,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> ChannelTest:
+        """Sends a test message and waits for the result. A dry run sends nothing."""
+        return self.call(
+            "POST",
+            f"/v1/tenants/{_part(tenant)}/channels/{_part(channel)}:test",
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
     def list_dead_letters(
         self,
         tenant: str,
@@ -4862,6 +5421,7 @@ class Calls:
         finished_from: str | None = None,
         finished_to: str | None = None,
         prefix: str | None = None,
+        contains: str | None = None,
     ) -> ExecutionPage:
         """Lists dead letters."""
         return self.call(
@@ -4884,6 +5444,7 @@ class Calls:
                 "finished_from": finished_from,
                 "finished_to": finished_to,
                 "prefix": prefix,
+                "contains": contains,
             },
         )
 
@@ -4957,6 +5518,7 @@ class Calls:
         finished_from: str | None = None,
         finished_to: str | None = None,
         prefix: str | None = None,
+        contains: str | None = None,
         state: str | None = None,
     ) -> ExecutionPage:
         """Lists executions."""
@@ -4980,6 +5542,7 @@ class Calls:
                 "finished_from": finished_from,
                 "finished_to": finished_to,
                 "prefix": prefix,
+                "contains": contains,
                 "state": state,
             },
         )
@@ -5038,6 +5601,32 @@ class Calls:
             query={"consistency": consistency, "min_index": min_index, "wait_ms": wait_ms, "view": view},
         )
 
+    def get_execution_logs(
+        self,
+        tenant: str,
+        execution: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+        attempt: str | None = None,
+        cursor: str | None = None,
+        tail_bytes: int | None = None,
+        wait_ms: int | None = None,
+    ) -> LogPage:
+        """Reads a page of an execution's log, or waits for more. The token must be able to see payloads."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}/logs",
+            query={
+                "consistency": consistency,
+                "min_index": min_index,
+                "attempt": attempt,
+                "cursor": cursor,
+                "tail_bytes": tail_bytes,
+                "wait_ms": wait_ms,
+            },
+        )
+
     def cancel_execution(
         self,
         tenant: str,
@@ -5059,7 +5648,7 @@ class Calls:
         )
 
     def explain_execution(self, tenant: str, execution: str) -> Explanation:
-        """Explains what an execution is waiting for: each gate, who closed it and when, and when it opens."""
+        """Explains what an execution is waiting for: each pause or limit that blocks it, who set it, and when it ends."""
         return self.call("GET", f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:explain")
 
     def replay_execution(
@@ -5072,7 +5661,9 @@ class Calls:
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> Execution:
-        """Runs a dead letter again, as a new execution with the same payload and settings."""
+        """Runs a dead letter again, as a new execution with the same payload and settings. With `force`, it runs any
+        finished execution again.
+        """
         return self.call(
             "POST",
             f"/v1/tenants/{_part(tenant)}/executions/{_part(execution)}:replay",
@@ -5139,6 +5730,38 @@ class Calls:
             body,
             query={"dry_run": dry_run, "reason": reason, "keep_latest": keep_latest},
             headers={"Idempotency-Key": idempotency_key, "Prefer": prefer},
+        )
+
+    def get_indexed_labels(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> IndexedLabels:
+        """Shows the labels that a tenant indexes."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/indexed-labels",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_indexed_labels(
+        self,
+        tenant: str,
+        body: IndexedLabels,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> IndexedLabels:
+        """Sets the labels that are indexed for fast searches. Existing executions are indexed in the background."""
+        return self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/indexed-labels",
+            body,
+            query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
         )
 
     def list_keys(
@@ -5294,6 +5917,39 @@ class Calls:
             f"/v1/tenants/{_part(tenant)}/keys/{_part(key)}:resume",
             body,
             query={"dry_run": dry_run, "reason": reason},
+            headers={"Idempotency-Key": idempotency_key},
+        )
+
+    def get_tenant_notify(
+        self,
+        tenant: str,
+        *,
+        consistency: Literal["linearizable", "stale"] | None = None,
+        min_index: int | None = None,
+    ) -> Notify:
+        """Reads the notification settings of a tenant."""
+        return self.call(
+            "GET",
+            f"/v1/tenants/{_part(tenant)}/notify",
+            query={"consistency": consistency, "min_index": min_index},
+        )
+
+    def put_tenant_notify(
+        self,
+        tenant: str,
+        body: Notify,
+        *,
+        dry_run: bool | None = None,
+        reason: str | None = None,
+        force: bool | None = None,
+        idempotency_key: str | None = None,
+    ) -> Notify:
+        """Names the channels that hear about all jobs of a tenant; `{}` removes them."""
+        return self.call(
+            "PUT",
+            f"/v1/tenants/{_part(tenant)}/notify",
+            body,
+            query={"dry_run": dry_run, "reason": reason, "force": force},
             headers={"Idempotency-Key": idempotency_key},
         )
 
@@ -5787,7 +6443,9 @@ class Calls:
         cursor: str | None = None,
         idempotency_key: str | None = None,
     ) -> Tzdata:
-        """Activates zone data on all nodes; schedules are replanned. A dry run lists what would move."""
+        """Activates time zone data on all nodes, and recomputes the times of schedules. A dry run lists the times that
+        would change.
+        """
         return self.call(
             "PUT",
             "/v1/tzdata",
@@ -5802,12 +6460,13 @@ class Calls:
         consistency: Literal["linearizable", "stale"] | None = None,
         min_index: int | None = None,
         count: int | None = None,
+        tenant: str | None = None,
     ) -> UpcomingOccurrences:
         """Lists upcoming occurrences, by time."""
         return self.call(
             "GET",
             "/v1/upcoming",
-            query={"consistency": consistency, "min_index": min_index, "count": count},
+            query={"consistency": consistency, "min_index": min_index, "count": count, "tenant": tenant},
         )
 
     def list_workers(self, *, page_size: int | None = None, cursor: str | None = None) -> WorkerPage:

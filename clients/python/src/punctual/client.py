@@ -78,6 +78,7 @@ class Client(Settings, Calls):
     `timeout`: seconds for a request including retries, plus any `wait_ms`.
     `ssl_context`: for https (default: trust PUNCTUAL_CA_FILE, else the system's authorities).
     `batching`: combine concurrent `submit_execution` calls into batch requests.
+    `follow_leader`: send requests straight to the leader if it is reachable, even if it is not among the servers.
     """
 
     def _reset(self) -> None:
@@ -161,7 +162,7 @@ class Client(Settings, Calls):
         time.sleep(pause)
         return self._send(request)
 
-    def _submit_all(self, path: str, items: Sequence[Item], traceparent: str | None) -> list[Any]:
+    def _submit_all(self, path: str, items: Sequence[Item]) -> list[Any]:
         """Submits the items in batches and returns their outcomes. Those that are a `Next` must be submitted alone."""
         waiting = deque(items)
         outcomes: list[Any] = []
@@ -169,14 +170,14 @@ class Client(Settings, Calls):
             for item in batch:
                 item.until = time.monotonic() + self.timeout
             is_supported = _batching.is_supported(self)
-            outcomes += self._send_batch(path, batch, traceparent) if is_supported else [Next.SEND_ALONE] * len(batch)
+            outcomes += self._send_batch(path, batch) if is_supported else [Next.SEND_ALONE] * len(batch)
             if isinstance(outcomes[-1], Unavailable):
                 return outcomes + [outcomes[-1]] * len(waiting)
         return outcomes
 
-    def _send_batch(self, path: str, batch: Sequence[Item], traceparent: str | None = None) -> list[Any]:
+    def _send_batch(self, path: str, batch: Sequence[Item]) -> list[Any]:
         try:
-            return _batching.outcomes(batch, self._send(_batching.batch_request(self, path, batch, traceparent)))
+            return _batching.outcomes(batch, self._send(_batching.batch_request(self, path, batch)))
         except (Refused, Unavailable) as error:
             return _batching.outcomes_of_failure(self, batch, error)
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from time import monotonic
 from typing import Any, Callable
 
+from ._output import Output
 from ._protocol import json_text
 from ._values import to_json
 from .calls import Lease
@@ -47,6 +48,10 @@ class Job:
     All times are monotonic. A lease counts from when its claim or renewal was sent, so it ends here before it ends at the
     server, whatever the network does.
     """
+
+    # Class attributes, so that a job without a log costs nothing.
+    _output: Output | None = None
+    _accepts_output = True
 
     def __init__(self, lease: Lease, sent: float, server_time: str | None, grace: float) -> None:
         received = monotonic()
@@ -100,6 +105,19 @@ class Job:
         if (size := len(json_text(plain))) > PROGRESS_MAX:
             raise ValueError(f"the progress value has {size} bytes of JSON, and the limit is {PROGRESS_MAX}")
         self._progress = plain
+
+    def log(self, *values: object) -> None:
+        """Adds a line to the job's log, formatted as by `print`. It never raises, and never waits for the server."""
+        try:
+            text = " ".join(map(str, values))
+        except Exception as error:
+            text = f"<a value whose __str__ raised {type(error).__name__}>"
+        self._write((text if text.endswith("\n") else f"{text}\n").encode(errors="backslashreplace"))
+
+    def _write(self, data: bytes) -> None:
+        if self._accepts_output:
+            output = self._output
+            (self.__dict__.setdefault("_output", Output()) if output is None else output).write(data)
 
     def _stop(self, reason: str) -> None:
         if self.stop_reason is None:

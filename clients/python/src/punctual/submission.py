@@ -128,17 +128,16 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
     `once_within` applies to those that must be sent alone. Once the cluster is unreachable, the rest is not tried.
     """
     keys = [one.idempotency_key or secrets.token_hex(16) for one in submissions]
-    # The trace context is a header, so it applies to a whole request.
-    groups: dict[tuple[str, str | None], list[int]] = {}
+    groups: dict[str, list[int]] = {}
     for index, one in enumerate(submissions):
-        groups.setdefault((one.tenant, one.traceparent), []).append(index)
+        groups.setdefault(one.tenant, []).append(index)
     results: dict[int, str | Error] = {}
     outage: Unavailable | None = None
-    for (tenant, traceparent), indexes in groups.items():
+    for tenant, indexes in groups.items():
         path = _submit_path(tenant)
-        items = [Item(submissions[index].body, keys[index], True, 0.0) for index in indexes]
+        items = [Item(submissions[index].body, keys[index], True, 0.0, submissions[index].traceparent) for index in indexes]
         is_batched = len(items) > 1 and client._batching and not outage
-        outcomes = client._submit_all(path, items, traceparent) if is_batched else [Next.SEND_ALONE] * len(items)
+        outcomes = client._submit_all(path, items) if is_batched else [Next.SEND_ALONE] * len(items)
         for index, outcome in zip(indexes, outcomes):
             if isinstance(outcome, Next):
                 headers = {**submissions[index]._headers(), "Idempotency-Key": keys[index]}

@@ -60,6 +60,11 @@ def last_progress(job: Job) -> Any:
     return job._progress
 
 
+def logged(job: Job) -> str:
+    """What the handler wrote with `job.log` or through a `JobLogHandler`."""
+    return job._output.text() if job._output else ""
+
+
 @contextlib.contextmanager
 def running(job: Job | None = None) -> Iterator[Job]:
     """Makes `punctual.current_job()` return this job, for calling a task directly."""
@@ -79,6 +84,8 @@ class Enqueued(Submission):
     state: str = "ready"
     result: Any = None
     error: Any = None
+    #: The job's log, after it ran.
+    log: str = ""
 
 
 class FakeClient(Client):
@@ -198,6 +205,8 @@ class FakeClient(Client):
         except Exception as error:
             one.state, one.error = "dead_lettered", _reports.failure(job, error).get("error")
             raise
+        finally:
+            one.log = logged(job)
         one.state, one.result = "succeeded", _reports.success(job, one.result).get("result")
 
 

@@ -1,7 +1,8 @@
 """The worker: claims leases, runs handlers, renews, reports and drains.
 
-Three threads talk to the server. One claims and carries reports along, one sends the reports that no claim carries, and one
-renews leases and watches their timers. They share `_leases.Leases`. If one of them fails, `run` raises its exception.
+Four threads talk to the server. One claims and carries reports along, one sends the reports that no claim carries, one
+renews leases and watches their timers, and one sends logs. They share `_leases.Leases`. If one of them fails, `run` raises
+its exception.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from time import monotonic
 from typing import Any, Callable, Optional, TypeVar, Union
 from urllib.parse import quote
 
-from . import _reports
+from . import _reports, logs
 from ._leases import Finished, Leases
 from ._reports import RESULT_MAX
 from ._runner import Finish, Function, Handlers, LocalRunner, Runner
@@ -180,7 +181,7 @@ class Worker:
     def _serve(self) -> None:
         leases = self._leases
         claims = self._start(self._claim)
-        for loop in (self._report, self._renew, *self._background):
+        for loop in (self._report, self._renew, self._send_logs, *self._background):
             self._start(loop)
         self._wait_until(lambda: leases.is_draining)
         # Ends a long poll, so that the server grants nothing more.
@@ -194,6 +195,9 @@ class Worker:
         # Signing off releases every lease, which must not happen under a running job.
         if is_idle:
             self._notify_server("DELETE", self._path)
+
+    def _send_logs(self) -> None:
+        logs._stream(self.client, self.worker_id, self._leases, self._over)
 
     def _wait_until(self, condition: Callable[[], bool]) -> None:
         # Python runs signal handlers in the main thread, but a signal that reaches another thread does not wake it.
@@ -232,7 +236,7 @@ class Worker:
 
     def _notify_server(self, method: str, path: str) -> None:
         # If no node can be reached, the leases expire instead.
-        for _ in self.client.servers:
+        for _ in {*self.client.servers, self.client._nodes.current}:
             try:
                 self.client.call(method, path, once_within=3.0)
                 return
@@ -285,9 +289,13 @@ class Worker:
         """Returns the seconds to wait before the next claim."""
         if carried:
             claim["reports"] = [{**report, **job._reference()} for job, report in carried]
+            claim.update(logs._items_of(job for job, _ in carried))
         sent = monotonic()
         response: ClaimResult = self.client.call("POST", "/v1/leases:claim", claim, once_within=5.0)
         granted = [Job(lease, sent, response["server_time"], self._grace) for lease in response["leases"]]
+        if not response.get("accepts_logs"):
+            for job in granted:
+                job._accepts_output = False
         with self._leases.lock:
             self._leases.is_claim_parked = False
             self._acknowledge(carried, response.get("reports") or [], response["drain"])
@@ -309,6 +317,7 @@ class Worker:
 
     def _send_reports(self, taken: list[Finished], backoff: Backoff) -> None:
         body = {"worker_id": self.worker_id, "leases": [{**report, **job._reference()} for job, report in taken]}
+        body.update(logs._items_of(job for job, _ in taken))
         try:
             response: ReportResults = self.client.call("POST", "/v1/leases:report", body, once_within=10.0)
         except Unavailable as error:
@@ -325,11 +334,18 @@ class Worker:
 
     def _isolate_rejected(self, taken: list[Finished], error: Refused, backoff: Backoff) -> None:
         """The server rejects a whole request for one bad report. Halving finds that report and delivers the others."""
+        if error.code == "not_punctual" and not 400 <= error.status < 500:
+            # A proxy's redirect or login page says nothing about the reports.
+            log.warning("report failed; trying again: %s", error)
+            return self._retry_reports(taken, backoff.next())
         if len(taken) > 1:
             self._send_reports(taken[: len(taken) // 2], backoff)
             self._send_reports(taken[len(taken) // 2 :], backoff)
             return
         job, report = taken[0]
+        if error.status in _BAD_CONTENT and job._output:
+            job._output.forget()
+            return self._send_reports(taken, backoff)
         log.error("the report of %s was rejected: %s", job.execution_id, error)
         reduced = _reports.without_user_data(report)
         if error.status in _BAD_CONTENT and reduced != report:

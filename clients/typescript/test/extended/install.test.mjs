@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { cpSync, existsSync, readdirSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -8,8 +8,6 @@ import { fileURLToPath } from "node:url";
 import { start, startNode, temporaryDirectory } from "../support/processes.mjs";
 import { examples, toJavaScript } from "../support/readme.mjs";
 
-/** npm 10, which comes with Node.js 20, cannot install from a subfolder of a Git repository. */
-const NPM = "npm@11.19.1";
 const FLAGS = ["--no-audit", "--no-fund", "--prefer-offline"];
 const library = fileURLToPath(new URL("../..", import.meta.url));
 const run = (cwd, command, ...args) => execFileSync(command, args, { cwd, stdio: "pipe", encoding: "utf8" });
@@ -19,6 +17,7 @@ function repository() {
   const root = temporaryDirectory();
   const filter = (path) => !["node_modules", "dist", "build"].includes(basename(path));
   cpSync(library, join(root, "clients/typescript"), { recursive: true, filter });
+  cpSync(join(library, "../../package.json"), join(root, "package.json"));
   run(root, "git", "init", "--quiet");
   run(root, "git", "add", ".");
   run(
@@ -51,11 +50,10 @@ const installers = {
     run(clone, "git", "clone", "--quiet", repository(), ".");
     run(project, "npm", "install", ...FLAGS, "--omit=dev", join(clone, "clients/typescript"));
   },
-  "a Git URL"(project) {
+  "a Git URL with a tag"(project) {
     const root = repository();
-    // npm drops `path:` when it resolves anything but a full commit hash.
-    const url = `git+file://${root}#${run(root, "git", "rev-parse", "HEAD").trim()}::path:clients/typescript`;
-    run(project, "npx", "--yes", NPM, "install", ...FLAGS, url);
+    run(root, "git", "tag", "--no-sign", "v1");
+    run(project, "npm", "install", ...FLAGS, `git+file://${root}#v1`);
   },
 };
 
@@ -64,8 +62,9 @@ for (const [source, install] of Object.entries(installers)) {
     const project = temporaryDirectory();
     writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }');
     install(project);
-    for (const name of ["index.d.ts", "testing.d.ts"])
-      assert.ok(existsSync(join(project, "node_modules/punctual/dist", name)));
+    const installed = join(project, "node_modules/punctual");
+    for (const { types } of Object.values(JSON.parse(readFileSync(join(installed, "package.json"), "utf8")).exports))
+      assert.ok(existsSync(join(installed, types)));
 
     writeFileSync(join(project, "main.js"), `import "punctual/testing";\n${await toJavaScript(examples[0])}`);
     const program = start(t, process.execPath, ["main.js"], { PUNCTUAL_SERVER: (await startNode(t)).url }, project);
