@@ -41,23 +41,28 @@ def until(what, condition):
 
 
 class Node:
-    def __init__(self, name, private_networks):
+    def __init__(self, name, *flags):
         port, config = services.free_port(), root / f"{name}.toml"
         self.url = f"http://127.0.0.1:{port}"
         # The list of hosts keeps every test away from the real services.
         config.write_text(
             f'listen = "127.0.0.1:{port}"\ndata_dir = "{root / name}"\nconsole_url = "{CONSOLE}"\n'
-            f"dev = {json.dumps(private_networks)}\n"
             f'[http_calls]\nallow = ["127.0.0.1", "localhost"]\nsecrets = "{root / "secrets"}"\n'
         )
         self.environment = {"SSL_CERT_FILE": str(root / "ca.pem"), "PUNCTUAL_SERVER": self.url, "PATH": os.environ["PATH"]}
-        self.start(["serve", "--config", config])
+        log = self.start(["serve", "--config", config, *flags])
+        if "--dev" not in flags:
+            first_token = until("the token", lambda: re.search(r"^punctual_[0-9a-f]{64}$", log.read_text(), re.MULTILINE))
+            self.environment["PUNCTUAL_TOKEN"] = first_token[0]
         until("the node", lambda: self.run("tenant list --timeout 1s", code=None).returncode == 0)
 
     def start(self, words):
-        log = stack.enter_context((root / "output.log").open("a"))
+        """Returns the file with the output of the process."""
+        path = Path(tempfile.mkdtemp(dir=root)) / "output"
+        log = stack.enter_context(path.open("w"))
         process = stack.enter_context(subprocess.Popen([BINARY, *words], env=self.environment, stdout=log, stderr=log))
         stack.callback(process.kill)
+        return path
 
     def run(self, command, *more, code=0):
         words = [BINARY, *shlex.split(command), *more]
@@ -95,7 +100,7 @@ def setUpModule():
     secrets = {"mail": services.MAIL_LOGIN[1].decode(), "pd": services.ROUTING_KEY, "slack": f"{web.url}/slack/from-secret"}
     for name, value in secrets.items():
         (root / "secrets" / name).write_text(f"{value}\r\n")
-    node = Node("node", private_networks=True)
+    node = Node("node", "--dev")
 
 
 def put_all(path):
@@ -224,7 +229,7 @@ class Delivery(unittest.TestCase):
         self.assertEqual(relay.to("b@example.com")[0]["auto-submitted"], "auto-generated")
 
     def test_the_address_guard_covers_email_and_urls_in_secrets(self):
-        guarded = Node("guarded", private_networks=False)
+        guarded = Node("guarded")
         for host in ("localhost", "127.0.0.1"):
             self.assertIn("private network", self.mail(f"smtps://{host}:{smtps.port}", code=6, through=guarded))
         self.assertIn("private network", guarded.run("channel put chat --type slack --url '${slack}'").stderr)
@@ -254,6 +259,7 @@ class Delivery(unittest.TestCase):
 
 class Manifests(unittest.TestCase):
     def test_channels_and_the_settings_that_name_them_are_applied_exported_and_pruned(self):
+        node = Node("managed", "--dev", "--clock", "manual")
         channel = {"kind": "Channel", "name": "shop/ops", "spec": {"type": "slack", "url": f"{web.url}/slack/managed"}}
         tenant = {"kind": "Tenant", "name": "shop", "spec": {"notify": {"channels": ["ops"]}}}
         path = root / "shop.json"
@@ -267,8 +273,9 @@ class Manifests(unittest.TestCase):
         self.assertIn("kind: Channel\nname: shop/ops", (root / "exported/channel/shop/ops.yaml").read_text())
         self.assertEqual(json.loads(node.run(f"plan {root / 'exported'} -c shop -o json").stdout)["change_count"], 0)
         path.write_text(json.dumps([tenant | {"spec": {}}]))
-        node.run(f"apply {path} -c shop --prune --hold 0s")
+        node.run(f"apply {path} -c shop --prune --hold 1m")
         self.assertIn("no channels", node.run("tenant notify shop").stdout)
+        node.post("/v1/dev/clock:advance", {"by": "5m"})
         until("the deletion", lambda: node.run("channel get ops --tenant shop", code=None).returncode == 3)
 
     def test_an_export_of_unmanaged_objects_keeps_their_settings(self):
