@@ -22,10 +22,17 @@ pub(crate) enum Class {
     Small,
 }
 
+#[derive(Clone, Copy, Debug, Default)]
+struct Debt {
+    paid_at: u64,
+    /// A tenant that got less than it wanted keeps its share until then. Otherwise the others could starve it.
+    waits_until: u64,
+}
+
 /// Times are microseconds on the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct Rates {
-    tenants: BTreeMap<TenantNo, u64>,
+    tenants: BTreeMap<TenantNo, Debt>,
     cluster: u64,
     forget_at: u64,
 }
@@ -35,22 +42,27 @@ impl Rates {
     pub(crate) fn take(&mut self, now: Millis, tenant: TenantNo, wanted: u64, class: Class) -> u64 {
         let now = now.0.saturating_mul(1_000);
         if now >= self.forget_at {
-            self.tenants.retain(|_, paid_at| *paid_at > now);
+            self.tenants
+                .retain(|_, debt| debt.paid_at.max(debt.waits_until) > now);
             self.forget_at = now + FORGET_EVERY;
         }
         let burst = match class {
             Class::Bulk => MICROS,
             Class::Small => 2 * MICROS,
         };
-        let own = (*self.tenants.entry(tenant).or_default()).max(now);
+        let mut debt = *self.tenants.entry(tenant).or_default();
+        let own = debt.paid_at.max(now);
         let rate =
             (LOG_CLUSTER_RATE.max / to_u64(self.tenants.len())).clamp(1, LOG_TENANT_RATE.max);
         let all = self.cluster.max(now);
         let taken = wanted
             .min((now + burst).saturating_sub(own) * rate / MICROS)
             .min((now + 2 * burst).saturating_sub(all) * LOG_CLUSTER_RATE.max / MICROS);
-        self.tenants
-            .insert(tenant, own + (taken * MICROS).div_ceil(rate));
+        debt.paid_at = own + (taken * MICROS).div_ceil(rate);
+        if taken < wanted {
+            debt.waits_until = now + MICROS;
+        }
+        self.tenants.insert(tenant, debt);
         self.cluster = all + (taken * MICROS).div_ceil(LOG_CLUSTER_RATE.max);
         taken
     }
