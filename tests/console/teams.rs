@@ -246,7 +246,7 @@ fn the_schedule_form_marks_every_invalid_field_and_replaces_labels_and_headers()
     assert_eq!(notify(["", url], ["", "ops"])["http"]["url"], url);
     let left = notify([url, ""], ["ops", "ops"]);
     assert!(left["channels"] == json!(["ops"]) && left["http"].is_null());
-    assert_eq!(notify(["", ""], ["ops", ""]), Value::Null);
+    assert_eq!(notify(["", ""], ["ops", ""]), json!({}));
 }
 
 #[test]
