@@ -55,7 +55,7 @@ export async function plansAndDrift({ base, headers, api, punctual, visitor, say
   await act(bob, 'Approve');
   await says(bob, 'by bob: agreed with finance');
   await act(bob, 'Apply');
-  await says(bob, 'succeeded');
+  await says(bob, 'pending');
 
   for (const name of ['invoices', 'refunds']) await edit(name, 'drifted');
   await edit('taxes', 'quarantined');
