@@ -4,7 +4,7 @@ import { GiveBack, type Middleware } from "punctual";
 
 export function tracing(tracer = trace.getTracer("punctual")): Middleware {
   return {
-    // The caller's span becomes the parent. Jobs with the same parent can still share a batch request.
+    // The caller's span becomes the parent.
     enqueue(enqueueing, next) {
       const carrier: { traceparent?: string } = {};
       propagation.inject(context.active(), carrier);

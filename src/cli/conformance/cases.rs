@@ -193,6 +193,8 @@ pub(super) const CASES: &[Case] = &[
         expected: "A report that gets a redirect does not count as delivered, and is repeated.",
         steps: &[
             first(Grant(job(0))),
+            // Twice, because a worker may first carry the report in a claim and then send it alone.
+            soon(Completion, Redirect),
             soon(Completion, Redirect),
             soon(Completion, Usual),
         ],
@@ -202,6 +204,7 @@ pub(super) const CASES: &[Case] = &[
         expected: "A report that gets a 200 without its results does not count as delivered, and is repeated.",
         steps: &[
             first(Grant(job(0))),
+            soon(Completion, Foreign),
             soon(Completion, Foreign),
             soon(Completion, Usual),
         ],
