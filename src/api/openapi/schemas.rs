@@ -25,6 +25,7 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
         &["payload", "notify", "view", "key_slots", "prefers"],
     ),
     ("Plan", &["outcome"]),
+    ("Token", &["collections", "providers"]),
     (
         "Problem",
         &[
