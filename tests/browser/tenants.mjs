@@ -30,7 +30,7 @@ export async function tenants({ punctual, visitor, says, press, pictures }) {
   await says(admin, 'charge-42');
   await admin.getByLabel('Due since').fill('24h');
   await press(admin, 'Filter');
-  await admin.locator('.switch summary').click();
+  await admin.locator('header summary').click();
   if (pictures) await admin.screenshot({ path: `${pictures}/tenant-switch.png` });
   await follow(admin, 'billing');
   assert.match(admin.url(), /\/t\/billing\/executions\?label=customer%3D42&due_from=24h$/);
