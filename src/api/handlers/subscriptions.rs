@@ -62,7 +62,8 @@ pub(super) fn routes() -> Vec<Route> {
             "getQueueNotify",
             "Reads the notification settings of a queue.",
             queue,
-        ),
+        )
+        .narrows(),
     ]
 }
 

@@ -7,7 +7,6 @@ use serde_json::Value;
 use super::*;
 use crate::testkit::*;
 use punctual_base::ids::{ExecutionId, Kind, QueueId, TenantId};
-use punctual_base::limits::CHANNEL_SOURCES;
 use punctual_base::time::Millis;
 use punctual_model::command::Expect;
 use punctual_model::command::leases::{ExpireItem, ExpireLeases, LeaseRef, ReportAction};
@@ -198,25 +197,4 @@ fn each_running_longer_than_is_reported_once() {
     }
     world.report("w", &lease, complete());
     assert_eq!(sent(&world)[2], "ops kind/mail recovered");
-}
-
-#[test]
-fn a_full_channel_forgets_a_healthy_source_first() {
-    let mut world = world();
-    let mut each = |kind: &str, actions: Vec<ReportAction>| {
-        for action in actions {
-            run(&mut world, kind, action);
-        }
-        for delivery in deliveries(&world) {
-            finish(&mut world, &delivery.id, complete());
-        }
-    };
-    each("oldest", vec![fail()]);
-    each("recovered", vec![fail(), complete()]);
-    for n in 1..CHANNEL_SOURCES.max {
-        each(&format!("k{n}"), vec![fail()]);
-    }
-    let sources = ops(&world).sources;
-    assert_eq!(sources.len(), CHANNEL_SOURCES.longest());
-    assert!(sources.contains_key("kind/oldest") && !sources.contains_key("kind/recovered"));
 }

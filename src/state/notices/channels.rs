@@ -127,3 +127,45 @@ pub(crate) fn template(
         ..super::template(notify, [start.as_bytes(), event, b"}"].concat())
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use punctual_base::ids::{Revision, TenantNo};
+    use punctual_base::time::{Millis, Timestamp};
+    use punctual_model::notice::{Memory, Told};
+
+    #[test]
+    fn a_full_channel_forgets_a_healthy_source_first_and_then_the_oldest() {
+        let source = |n: u64| {
+            let event = if n == 7 {
+                NoticeEvent::Recovered
+            } else {
+                NoticeEvent::Failed
+            };
+            let at = Some(Timestamp::EPOCH.plus(Millis(n)));
+            (
+                format!("kind/{n}"),
+                Memory::from([(event, Told { at, left_out: 0 })]),
+            )
+        };
+        let mut channel = Channel {
+            tenant: TenantNo::DEFAULT,
+            id: ChannelId::new("ops").unwrap(),
+            definition: String::new(),
+            revision: Revision::default(),
+            sources: (0..CHANNEL_SOURCES.max).map(source).collect(),
+            delivered_at: None,
+            failure: None,
+        };
+        make_room(&mut channel, "kind/0");
+        assert_eq!(channel.sources.len(), CHANNEL_SOURCES.longest());
+        for (n, forgotten) in [(1_000, "kind/7"), (1_001, "kind/0")] {
+            let (name, memory) = source(n);
+            make_room(&mut channel, &name);
+            channel.sources.insert(name, memory);
+            assert!(!channel.sources.contains_key(forgotten));
+            assert_eq!(channel.sources.len(), CHANNEL_SOURCES.longest());
+        }
+    }
+}
