@@ -161,14 +161,12 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
         // No leases: a worker might run them.
         let results = Box::pin(api.rehearse_reports(&call, claim.worker, claim.reports)).await?;
         let reports = lease::results_out(&items, &woven(&heard, results));
-        return Reply::json(
-            200,
-            &wire::ClaimResult {
-                reports,
-                server_time: Some(api.leader.now().into()),
-                ..wire::ClaimResult::default()
-            },
-        );
+        let answer = wire::ClaimResult {
+            reports,
+            server_time: Some(api.leader.now().into()),
+            ..wire::ClaimResult::default()
+        };
+        return claim_reply(&api, answer);
     }
     let chunks = put_logs_first(&api, &call, (&claim.worker, logs), &mut claim.reports).await;
     let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
@@ -188,18 +186,19 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     claimed.reports = woven(&heard, claimed.reports);
     let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
     let reply = move |api: &Api| {
-        let mut added = wire::ClaimResultAdded::default();
-        let answer = {
-            let resident = api.replica.resident();
-            added.accepts_logs = resident.cluster.level() >= write::LEVEL;
-            lease::claimed_out(&claimed, &items, &resident)
-        };
-        Reply::json(200, &wire::Extended::new(answer, added))
+        let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
+        claim_reply(api, answer)
     };
     match bytes > LARGE_PAYLOADS {
         true => api.long_read(reply).await,
         false => reply(&api),
     }
+}
+
+fn claim_reply(api: &Api, answer: wire::ClaimResult) -> Result<Reply, Error> {
+    let mut added = wire::ClaimResultAdded::default();
+    added.accepts_logs = api.replica.resident().cluster.level() >= write::LEVEL;
+    Reply::json(200, &wire::Extended::new(answer, added))
 }
 
 async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -250,7 +250,8 @@ async fn send_events(api: &Api, mut reader: LogReader, sink: &Sink) -> Result<()
 }
 
 async fn download(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let disposition = format!("attachment; filename=\"{}.log\"", call.execution()?);
+    // Used only after the reader has validated the id.
+    let disposition = format!("attachment; filename=\"{}.log\"", call.part("execution"));
     let reply = streamed(&api, call, BYTES, |reader, sink| async move {
         if let Err(error) = send_bytes(reader, &sink).await {
             abort(&sink, &error.detail).await;
