@@ -117,7 +117,7 @@ async fn repairs_within_an_hour_count_together() {
     let plans = site.admin.get("/v1/plans?collection=c").await;
     assert_eq!(
         each(plans["items"].as_array().unwrap(), "status"),
-        ["awaiting_approval", "stale", "succeeded"]
+        ["awaiting_approval", "stale", "succeeded", "succeeded"]
     );
     site.wait(3_600);
     site.disable(7..8).await;
@@ -270,12 +270,16 @@ async fn a_failed_first_wave_stops_the_plan_and_every_plan_that_continues_it() {
     site.reject_step().await;
     assert_eq!(site.admin.decide("apply", &rest).await, "plan_rejected");
     assert_eq!(
-        site.admin.plan(many(3, "two"), &[]).await["code"],
+        site.admin.plan(many(4, "two"), &[]).await["code"],
         "plan_rejected"
     );
-    site.act(&site.admin, "j0", "repair").await;
+    assert_eq!(
+        site.admin.plan(many(3, "two"), &[]).await["status"],
+        "rejected"
+    );
+    assert_eq!(site.admin.decide("reopen", &plan).await, "approved");
+    assert_eq!(site.admin.decide("apply", &plan).await, "applying");
     site.work(0).await;
-    assert_eq!(site.admin.decide("reopen", &plan).await, "applying");
     assert_eq!(site.admin.decide("apply", &plan).await, "succeeded");
     site.work(0).await;
     assert_eq!(site.count("/spec/sql", json!("two")), 3);

@@ -60,7 +60,7 @@ async fn a_team_sees_only_its_own_resources_plans_and_providers() {
     let own = team.apply(json!([of_team("b")]), &[]).await;
     let shared = site
         .admin
-        .plan(json!([of_team("c"), job("c", "x")]), &[])
+        .plan(json!([of_team("c"), job("e", "x")]), &[])
         .await;
     for (path, field, only) in [
         ("/v1/drift?sync=all", "resource", "Schedule/team/b"),
