@@ -11,9 +11,10 @@ const browser = await chromium.launch({ executablePath: process.env.CHROMIUM });
 const now = () => Math.floor(Date.now() / 1000);
 
 async function check(name, body) {
+  const started = now();
   await body();
   await Promise.all(browser.contexts().map(context => context.close()));
-  console.log(`ok: ${name}`);
+  console.log(`ok: ${name} (${now() - started} s)`);
 }
 
 async function newPage() {
@@ -70,8 +71,8 @@ const savedFile = () => `${dir}/home/punctual/logins/${readdirSync(`${dir}/home/
 const savedToken = () => JSON.parse(readFileSync(savedFile())).secret;
 const ciJwt = (claims = {}, key = provider.key) =>
   signed({ iss: provider.url, aud: 'scheduler', sub: 'repo:acme/app:ref:refs/heads/main', exp: now() + 900, ...claims }, key);
-const podJwt = (namespace = 'jobs') => signed(
-  { iss: kubernetes.issuer, aud: ['scheduler'], sub: `system:serviceaccount:${namespace}:w`, 'kubernetes.io': { namespace }, exp: now() + 900 }, kubernetes.key);
+const podJwt = (namespace = 'jobs', account = 'w') => signed(
+  { iss: kubernetes.issuer, aud: ['scheduler'], sub: `system:serviceaccount:${namespace}:${account}`, 'kubernetes.io': { namespace }, exp: now() + 900 }, kubernetes.key);
 const exchange = jwt => request(null, 'POST', '/v1/sso:exchange', { jwt });
 
 // Tokens that must be rejected, made from the claims of a good one.
@@ -231,23 +232,22 @@ await check('sessions keep working while the provider is down, until an admin re
 
 await check('a session expires, and a worker renews its own', async () => {
   await startNodes({ PUNCTUAL_OIDC_SESSION: '3s', PUNCTUAL_OIDC_MACHINE_SESSION: '4s' });
-  const jwtFile = file('pod.jwt', podJwt());
+  const jwtFile = file('pod.jwt', podJwt('jobs', 'first'));
   const worker = punctual('worker', '--jwt-file', jwtFile, '--queue', 'default', '--', 'true');
   try {
     assert.equal((await cliLogin('ada')).code, 0);
     const secret = savedToken();
     await until('the session expires', async () => (await request(secret, 'GET', '/v1/tokens:self')).status === 401);
     await until('the CLI says so', async () => /has expired; run punctual login/.test((await punctual('status')).output));
+    const sessions = async account => (await admin('GET', '/v1/tokens')).body.items.filter(({ parent }) => parent?.endsWith(`:jobs:${account}`));
+    const hasSignedIn = account => async () => (await admin('GET', `/v1/audit?id=k8s:system:serviceaccount:jobs:${account}`)).body.items.length > 0;
+    await until('the worker has a token', hasSignedIn('first'));
     // As the kubelet replaces it.
-    renameSync(file('next.jwt', podJwt()), jwtFile);
-    for (const round of [1, 2]) {
-      const live = async () => (await admin('GET', '/v1/tokens')).body.items.filter(({ parent, expires_at }) =>
-        parent?.startsWith('k8s:') && Date.parse(expires_at) < Date.now() + 60_000).map(({ token }) => token);
-      const before = await live();
-      await until("the worker's token expires", async () => !(await live()).some(name => before.includes(name)));
-      const { execution_id } = (await admin('POST', '/v1/tenants/default/executions', { kind: `round-${round}` })).body;
-      await until('the worker runs a job', async () => (await admin('GET', `/v1/tenants/default/executions/${execution_id}`)).body.state === 'succeeded');
-    }
+    renameSync(file('next.jwt', podJwt('jobs', 'second')), jwtFile);
+    await until('its first token expires', async () => (await sessions('first')).length === 0);
+    const { execution_id } = (await admin('POST', '/v1/tenants/default/executions', { kind: 'later' })).body;
+    await until('the worker runs a job', async () => (await admin('GET', `/v1/tenants/default/executions/${execution_id}`)).body.state === 'succeeded');
+    await until('it has used the new JWT', hasSignedIn('second'));
   } finally {
     worker.child.kill('SIGKILL');
   }
