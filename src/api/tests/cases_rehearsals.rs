@@ -178,7 +178,11 @@ const EVERY: &[(&str, &str, &str)] = &[
         "/v1/plans/{plan}:reject",
         r#"{"plan_hash":"{plan}"}"#,
     ),
-    ("POST", "/v1/plans/{plan}:reopen", r#"{"plan_hash":"{plan}"}"#),
+    (
+        "POST",
+        "/v1/plans/{plan}:reopen",
+        r#"{"plan_hash":"{plan}"}"#,
+    ),
     ("POST", "/v1/drift:fix", r#"{"collection":"c"}"#),
     ("PUT", "/v1/queues/unused", "{}"),
     ("DELETE", "/v1/queues/unused", ""),

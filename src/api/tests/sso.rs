@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::access::{ask, guarded};
-use crate::access::{Login, Rights};
+use crate::access::Rights;
 use crate::call::{Call, Request};
 use crate::handlers::sso::start_session;
 use crate::testing::Node;
@@ -85,8 +85,12 @@ async fn an_admin_can_end_all_sessions_but_cannot_get_a_secret_for_the_name() {
 
 #[tokio::test]
 async fn an_admin_session_does_not_count_as_the_clusters_admin_token() {
-    let node = Node::with_login(Login::Required);
-    session(&node, Role::Admin, 1).await;
+    let (node, _) = guarded().await;
+    let secret = session(&node, Role::Admin, 1).await;
+    assert!(node.api.has_admin());
+    ask(&node, &secret, "DELETE", "/v1/tokens/admin", "")
+        .await
+        .must(204);
     assert!(!node.api.has_admin());
 }
 
