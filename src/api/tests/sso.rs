@@ -88,7 +88,7 @@ async fn an_admin_session_does_not_count_as_the_clusters_admin_token() {
     let (node, _) = guarded().await;
     let secret = session(&node, Role::Admin, 1).await;
     assert!(node.api.has_admin());
-    ask(&node, &secret, "DELETE", "/v1/tokens/admin", "")
+    ask(&node, &secret, "DELETE", "/v1/tokens/root", "")
         .await
         .must(204);
     assert!(!node.api.has_admin());
