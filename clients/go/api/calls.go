@@ -4567,7 +4567,7 @@ type Timeouts struct {
 type Token struct {
 	// For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in
 	// `*`. `null` means none, or the parent's collections.
-	Collections []string `json:"collections"`
+	Collections []string `json:"collections,omitempty"`
 
 	// When it was created.
 	CreatedAt *time.Time `json:"created_at"`
@@ -4585,7 +4585,7 @@ type Token struct {
 	Payloads bool `json:"payloads"`
 
 	// External providers that the token can use in those collections, in the same format.
-	Providers []string `json:"providers"`
+	Providers []string `json:"providers,omitempty"`
 
 	// Queues that the token can access, in the same format as `tenants`; `null` means all.
 	Queues []string `json:"queues"`

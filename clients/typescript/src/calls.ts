@@ -3567,7 +3567,7 @@ export interface Token {
    * For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in `*`.
    * `null` means none, or the parent's collections.
    */
-  collections: string[] | null;
+  collections?: string[] | null;
   /** When it was created. */
   created_at: Instant | null;
   /** When it ends by itself; `null`: it does not. */
@@ -3579,7 +3579,7 @@ export interface Token {
   /** Whether the token can read payloads, results, progress and errors. */
   payloads: boolean;
   /** External providers that the token can use in those collections, in the same format. */
-  providers: string[] | null;
+  providers?: string[] | null;
   /** Queues that the token can access, in the same format as `tenants`; `null` means all. */
   queues: string[] | null;
   /** The token's roles. */

@@ -3618,7 +3618,7 @@ class Timeouts(TypedDict):
 class Token(TypedDict):
     """An API token, without its secret."""
 
-    collections: list[str] | None
+    collections: NotRequired[list[str] | None]
     """For a token with `tenants`: collections in which it can use plans and drift, by name or by a prefix ending in
     `*`. `null` means none, or the parent's collections.
     """
@@ -3632,7 +3632,7 @@ class Token(TypedDict):
     """The token that this one was derived from. This token ends when its parent does."""
     payloads: bool
     """Whether the token can read payloads, results, progress and errors."""
-    providers: list[str] | None
+    providers: NotRequired[list[str] | None]
     """External providers that the token can use in those collections, in the same format."""
     queues: list[str] | None
     """Queues that the token can access, in the same format as `tenants`; `null` means all."""
