@@ -63,7 +63,7 @@ impl Compiled {
             }
             Kind::AfterEnd(_) => out.push(warning(
                 "depends_on_executions",
-                "each time depends on when the previous execution ends, so future times cannot be listed",
+                "times follow the end of each execution and cannot be listed ahead",
             )),
             Kind::Every(grid) => out.extend(self.phase(grid)),
             Kind::At(_) | Kind::Repeat(_) | Kind::Rrule(_) => {}

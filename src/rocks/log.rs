@@ -34,8 +34,9 @@ mod writer;
 
 /// Bytes of synced entries kept in memory.
 const TAIL_BYTES: u64 = 16 * 1024 * 1024;
-/// Bytes of an append up to which its caller may write it.
-const IN_PLACE_BYTES: u64 = 32 * 1024;
+/// Bytes of an append up to which its caller may write it. That saves two wake-ups, but Raft's thread applies nothing
+/// during the sync. From about twenty commands on, applying the previous entry meanwhile is worth more.
+const IN_PLACE_BYTES: u64 = 4 * 1024;
 const ENTRIES: &str = "entries";
 const META: &str = "meta";
 const VOTE: &[u8] = b"vote";

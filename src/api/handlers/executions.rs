@@ -122,13 +122,9 @@ fn reads() -> Vec<Route> {
                 "Only executions created by this operation.",
             )
             .param("due_from", "instant", "Due at or after this time.")
-            .param("due_to", "instant", "Due before it.")
-            .param(
-                "finished_from",
-                "instant",
-                "Finished at or after this time.",
-            )
-            .param("finished_to", "instant", "Ended before it.")
+            .param("due_to", "instant", "Due before this time.")
+            .param("finished_from", "instant", "Ended at or after this time.")
+            .param("finished_to", "instant", "Ended before this time.")
             .param("prefix", "string", "Only ids with this prefix.")
             .param("contains", "string", CONTAINS)
             .gives_page::<wire::Execution>(

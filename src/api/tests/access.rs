@@ -164,7 +164,7 @@ const MATRIX: &[(&str, &str)] = &[
     ("getLogLimit", "vpoa"),
     ("putLogLimit", "oa!"),
     ("streamExecutionLogs", "vpoa"),
-    ("putIndexedLabels", "oa"),
+    ("putIndexedLabels", "oa!"),
     ("getIndexedLabels", "vpoa"),
     ("putSchedule", "poa"),
     ("putSchedules", "poa"),

@@ -38,6 +38,8 @@ const OTHERS: &[&str] = &[
     "testChannel",
     "getTenantNotify",
     "putTenantNotify",
+    "getIndexedLabels",
+    "putIndexedLabels",
     "getKey",
     "getKeyBrake",
     "getKeyThrottle",

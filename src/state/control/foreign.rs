@@ -141,7 +141,29 @@ pub(super) fn dispatch(
     let (Some(tenant), Some(queue), Ok(kind)) = (tenant, queue, Kind::new(system::STEP)) else {
         return Ok(());
     };
-    let template = JobTemplate {
+    let template = step_template(row, kind, name);
+    let new = NewExecution {
+        tenant,
+        queue,
+        id: None,
+        occurrence: None,
+        cause: Cause::Submitted,
+        template,
+        due_at: row.operation.due_at.max(context.now),
+        unique_key: None,
+        traceparent: None,
+        fingerprint: 0,
+        replay_of: None,
+        buffered: false,
+        awaited: None,
+    };
+    row.execution = executions::create(context, new)?.ok();
+    Ok(())
+}
+
+/// The job that asks a provider's worker to take the next step for its job `name`.
+fn step_template(row: &Reconciliation, kind: Kind, name: &str) -> JobTemplate {
+    JobTemplate {
         kind,
         payload: serde_json::json!({"name": name, "resource": row.name.to_string()})
             .to_string()
@@ -166,24 +188,7 @@ pub(super) fn dispatch(
         notify: None,
         key_slots: None,
         prefers: None,
-    };
-    let new = NewExecution {
-        tenant,
-        queue,
-        id: None,
-        occurrence: None,
-        cause: Cause::Submitted,
-        template,
-        due_at: row.operation.due_at.max(context.now),
-        unique_key: None,
-        traceparent: None,
-        fingerprint: 0,
-        replay_of: None,
-        buffered: false,
-        awaited: None,
-    };
-    row.execution = executions::create(context, new)?.ok();
-    Ok(())
+    }
 }
 
 /// Writes the row, its evidence, its names, and what it means for the resource.
