@@ -400,7 +400,7 @@ impl Survey {
         {
             let stands = plan.rejected.is_some() || gate::closed(&plan, now).is_none();
             let is_same_size = plan.frozen.change_count() as usize == held.len();
-            if !is_untouched(&plan, now) && !(stands && is_same_size) {
+            if !(is_untouched(&plan, now) || (stands && is_same_size)) {
                 continue;
             }
             let changes = registry.changes(&plan)?;

@@ -223,10 +223,7 @@ impl Apply for ReviewPlan {
         if let PlanReview::Reopen(by) = &self.review {
             return reopen(context, &self.hash, by);
         }
-        let mut plan = match open(context, &self.hash)? {
-            Ok(plan) => plan,
-            Err(refusal) => return Err(refusal.into()),
-        };
+        let mut plan = open(context, &self.hash)??;
         let action = match &self.review {
             PlanReview::Approve(by) => {
                 if let Err(refusal) = gate::may_approve(&plan, by) {
