@@ -78,7 +78,7 @@ pub(crate) fn prose(text: &str) -> String {
     let word = |word: &str| {
         let (stamp, rest) = word.split_at(word.find('Z')? + 1);
         Timestamp::parse_rfc3339(stamp)?;
-        Some(format!("{}{rest}", stamp.get(..19)?.replace('T', " ")))
+        Some(format!("{} UTC{rest}", stamp.get(..19)?.replace('T', " ")))
     };
     let words = text.split_inclusive(' ');
     words

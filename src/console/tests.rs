@@ -49,7 +49,7 @@ fn times_are_near_or_dates() {
     );
     assert_eq!(
         show::prose("Zoë's since 2026-12-26T11:57:00.047Z, as attempt 3"),
-        "Zoë's since 2026-12-26 11:57:00, as attempt 3"
+        "Zoë's since 2026-12-26 11:57:00 UTC, as attempt 3"
     );
     let lengths = [7, 1_940, 200_000, 7_260_000].map(show::measured);
     assert_eq!(lengths, ["7 ms", "1.9 s", "3 m 20 s", "2 h 1 m"]);

@@ -27,7 +27,7 @@ export async function dailyWork({ base, visitor, says, press, token }) {
   await press(page, 'Cancel');
   await press(page, 'Cancel 1 execution');
   await page.getByRole('link', { name: 'Back to the list' }).click();
-  await says(page, 'cancelled');
+  await page.locator('tbody .state', { hasText: 'cancelled' }).waitFor();
   assert.deepEqual(await page.locator('tbody .state').allInnerTexts(), ['● ready', '⊘ cancelled']);
   await page.context().close();
   console.log("on a phone, a team submits a job and cancels a selection, and the overview's counts match their lists");
