@@ -102,7 +102,7 @@ fn sequence_len(bytes: &[u8]) -> Option<usize> {
             ESC if is_string && *bytes.get(at + 1)? == b'\\' => return Some(at + 2),
             ..b' ' => return Some(0),
             _ if is_string || byte <= last_inner => {}
-            ..=b'~' => return Some(at + 1),
+            b' '..=b'~' => return Some(at + 1),
             _ => return Some(0),
         }
     }

@@ -38,7 +38,7 @@ impl LabelIndexer {
             && resident
                 .tenants
                 .get(tenant)
-                .is_some_and(|row| row.label_index == *before)
+                .is_some_and(|row| row.label_index.as_ref() == Some(before))
             && now < *at + IDLE
         {
             return None;
@@ -47,13 +47,14 @@ impl LabelIndexer {
         let changing = resident
             .tenants
             .iter()
-            .filter(|(_, row)| row.label_index.is_changing());
-        let Some((tenant, row)) = changing.min_by_key(|(no, _)| (Some(**no) <= previous, **no))
+            .filter_map(|(no, row)| Some((no, row.label_index.as_ref()?)))
+            .filter(|(_, index)| index.is_changing());
+        let Some((tenant, index)) = changing.min_by_key(|(no, _)| (Some(**no) <= previous, **no))
         else {
             self.next_look = Some(now + IDLE);
             return None;
         };
-        self.last = Some((*tenant, row.label_index.clone(), now));
+        self.last = Some((*tenant, index.clone(), now));
         Some(AdvanceLabelIndex { tenant: *tenant })
     }
 }

@@ -58,7 +58,7 @@ pub struct Tenant {
     /// The operation that is deleting it. Until that ends it is paused, and nobody changes it.
     pub deletion: Option<OperationId>,
     /// The labels by which its executions can be found without a scan.
-    pub label_index: LabelIndex,
+    pub label_index: Option<LabelIndex>,
     /// The channels that hear about all its jobs. Outside `spec`, so that an older client cannot erase them.
     pub notify: Option<Box<Notify>>,
 }

@@ -40,8 +40,9 @@ pub(crate) fn entries(
     if labels.is_empty() {
         return Vec::new();
     }
-    let index = state.tenants.get(&execution.tenant);
-    let listed = index.into_iter().flat_map(|row| &row.label_index.labels);
+    let row = state.tenants.get(&execution.tenant);
+    let index = row.and_then(|row| row.label_index.as_ref());
+    let listed = index.into_iter().flat_map(|index| &index.labels);
     let key = |name: &String| {
         let mut key = keys::label_prefix(place, execution.tenant, (name, labels.get(name)?));
         key.extend_from_slice(execution.id.as_str().as_bytes());
@@ -75,7 +76,8 @@ pub(crate) fn remove(context: &mut Context<'_>, execution: &Execution, place: Op
 
 fn index_of(context: &Context<'_>, tenant: TenantNo) -> LabelIndex {
     let row = context.state.tenants.get(&tenant);
-    row.map(|row| row.label_index.clone()).unwrap_or_default()
+    row.and_then(|row| row.label_index.clone())
+        .unwrap_or_default()
 }
 
 impl Apply for PutIndexedLabels {
@@ -108,10 +110,10 @@ impl Apply for PutIndexedLabels {
         quotas::within(Quota::IndexedLabels, LISTED_MAX, others)?;
         if let Some(row) = context.tenant_mut(tenant) {
             // The pass starts again, because the executions that it has visited lack this change.
-            row.label_index = LabelIndex {
+            row.label_index = Some(LabelIndex {
                 labels,
                 ..LabelIndex::default()
-            };
+            });
         }
         context.audit(tenant, "tenant.index_labels", self.tenant.to_string())?;
         let written = Written::Updated;
@@ -157,7 +159,7 @@ impl Apply for AdvanceLabelIndex {
             index.cursor = step.cursor;
         }
         if let Some(row) = context.tenant_mut(self.tenant) {
-            row.label_index = index;
+            row.label_index = Some(index);
         }
         Ok(Outcome::Done)
     }

@@ -185,7 +185,7 @@ impl Model {
             rate_tat_ns: 0,
             deletion: None,
             notify: None,
-            label_index: Default::default(),
+            label_index: None,
         };
         let queue = Queue {
             id: QueueId::new("default").expect("a name"),

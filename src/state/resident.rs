@@ -196,7 +196,7 @@ impl Resident {
                 rate_tat_ns: 0,
                 deletion: None,
                 notify: None,
-                label_index: Default::default(),
+                label_index: None,
             };
             self.insert_tenant(TenantNo::DEFAULT, row);
         }

@@ -67,7 +67,8 @@ fn shown(api: &Api, call: &Call) -> Result<wire::IndexedLabels, Error> {
     let state = api.state(call);
     let row = state.tenants.get(&tenant_no(&state, &call.tenant()?)?);
     let mut shown = wire::IndexedLabels::default();
-    for (name, state) in row.into_iter().flat_map(|row| &row.label_index.labels) {
+    let index = row.and_then(|row| row.label_index.as_ref());
+    for (name, state) in index.into_iter().flat_map(|index| &index.labels) {
         if *state != LabelState::Dropping {
             shown.labels.push(name.clone());
         }

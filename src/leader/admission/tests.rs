@@ -58,7 +58,7 @@ impl Bench {
                 rate_tat_ns: 0,
                 deletion: None,
                 notify: None,
-                label_index: Default::default(),
+                label_index: None,
             };
             resident.insert_tenant(TenantNo(no), tenant);
         }

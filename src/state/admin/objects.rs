@@ -64,7 +64,7 @@ fn create_tenant(context: &mut Context<'_>, command: &PutTenant) {
         rate_tat_ns: 0,
         deletion: None,
         notify: None,
-        label_index: Default::default(),
+        label_index: None,
     };
     context.state.insert_tenant(no, row);
     context.touch_tenant(no);

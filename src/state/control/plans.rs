@@ -226,9 +226,7 @@ impl Apply for ReviewPlan {
         let mut plan = open(context, &self.hash)??;
         let action = match &self.review {
             PlanReview::Approve(by) => {
-                if let Err(refusal) = gate::may_approve(&plan, by) {
-                    return Err(refusal.into());
-                }
+                gate::may_approve(&plan, by)?;
                 plan.approvals.retain(|approval| approval.by != *by);
                 if plan.approvals.len() >= limits::APPROVALS.longest() {
                     plan.approvals.remove(0);

@@ -25,7 +25,8 @@ fn put(world: &mut World, names: &[&str]) -> Outcome {
 fn step(world: &mut World) -> bool {
     let tenant = TenantNo::DEFAULT;
     world.one(AdvanceLabelIndex { tenant }.into());
-    world.state.tenants[&tenant].label_index.is_changing()
+    let index = world.state.tenants[&tenant].label_index.as_ref();
+    index.is_some_and(LabelIndex::is_changing)
 }
 
 fn submit(world: &mut World, count: usize) -> Vec<ExecutionId> {
@@ -105,7 +106,7 @@ fn a_pass_covers_executions_that_end_while_it_runs() {
     assert_eq!(entry_counts(&world), (0, 0));
     assert_eq!(
         world.state.tenants[&TenantNo::DEFAULT].label_index,
-        LabelIndex::default()
+        Some(LabelIndex::default())
     );
 }
 

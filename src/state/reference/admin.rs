@@ -126,7 +126,7 @@ impl Model {
                 rate_tat_ns: 0,
                 deletion: None,
                 notify: None,
-                label_index: Default::default(),
+                label_index: None,
             },
         };
         if tenant.spec.rate != command.spec.rate {

@@ -8,7 +8,9 @@ use punctual_model::label_index::{AdvanceLabelIndex, LabelState, PutIndexedLabel
 impl Model {
     pub(super) fn put_indexed_labels(&mut self, command: &PutIndexedLabels) -> Answer {
         let no = self.tenant(&command.tenant)?;
-        let labels = &mut self.tenants.get_mut(&no).expect("there").label_index.labels;
+        let row = self.tenants.get_mut(&no).expect("there");
+        let mut index = row.label_index.clone().unwrap_or_default();
+        let labels = &mut index.labels;
         let before = labels.clone();
         for name in before.keys().chain(&command.labels) {
             let state = match (command.labels.contains(name), before.get(name)) {
@@ -21,14 +23,16 @@ impl Model {
         if *labels == before {
             return wrote(Written::Unchanged, self.revision());
         }
+        row.label_index = Some(index);
         self.audit(no, "tenant.index_labels", command.tenant.to_string());
         wrote(Written::Updated, self.revision())
     }
 
     /// The generator asks for a step only if one step can finish the pass.
     pub(super) fn advance_label_index(&mut self, command: &AdvanceLabelIndex) -> Outcome {
-        if let Some(row) = self.tenants.get_mut(&command.tenant.0) {
-            let labels = &mut row.label_index.labels;
+        let row = self.tenants.get_mut(&command.tenant.0);
+        if let Some(index) = row.and_then(|row| row.label_index.as_mut()) {
+            let labels = &mut index.labels;
             labels.retain(|_, state| *state != LabelState::Dropping);
             labels
                 .values_mut()

@@ -112,7 +112,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         alike,
         replays: body.idempotency_keys.is_some(),
     };
-    let respond = move |api: &Api| response(api, &call, &tenant, results, &shown);
+    let respond = move |api: &Api| response(api, &call, &tenant, &results, &shown);
     let reply = match is_full && count > INLINE_READS_MAX {
         true => api.long_read(respond).await?,
         false => respond(&api)?,
@@ -128,7 +128,7 @@ fn response(
     api: &Api,
     call: &Call,
     tenant: &TenantId,
-    results: Vec<ItemResult>,
+    results: &[ItemResult],
     shown: &Shown,
 ) -> Result<Reply, Error> {
     let mut run: Option<Run> = None;
@@ -152,7 +152,7 @@ fn response(
                     let (_, id) = submitted(done).ok()?;
                     Some(shown_after(api, call, (tenant, &id), done).ok()?.1)
                 };
-                run = Run::starting_at((at, revision), &results, &shown.alike, read);
+                run = Run::starting_at((at, revision), results, &shown.alike, read);
             }
             item.execution = Some(execution);
             item.etag = Some(format!("\"{revision}\""));

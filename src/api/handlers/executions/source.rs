@@ -94,7 +94,7 @@ pub(super) fn listing_for(
         let state = resident
             .tenants
             .get(&tenant)
-            .and_then(|row| row.label_index.labels.get(name));
+            .and_then(|row| row.label_index.as_ref()?.labels.get(name));
         state == Some(&LabelState::Ready)
     };
     // Checked on both sides, because the index may change while the image is taken.
