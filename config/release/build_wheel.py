@@ -37,7 +37,7 @@ def main(binary: str, version: str, directory: str) -> None:
     files["punctual_server/py.typed"] = b""
     # pip puts the binary itself on the PATH, so no Python process stands between it and signals.
     files[script] = Path(binary).read_bytes()
-    files.update({f"{info}/{path.name}": path.read_bytes() for path in sorted(HERE.parent.glob("LICENSE-*"))})
+    files.update({f"{info}/{path.name}": path.read_bytes() for path in sorted(HERE.parents[1].glob("LICENSE-*"))})
     files[f"{info}/METADATA"] = METADATA.format(version=version).encode()
     files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: punctual\nRoot-Is-Purelib: false\nTag: {tag}\n".encode()
     files[f"{info}/entry_points.txt"] = b"[pytest11]\npunctual_server = punctual_server.pytest_plugin\n"

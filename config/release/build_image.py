@@ -65,7 +65,7 @@ def root_files(binary: str) -> tuple[Files, list[str]]:
         sys.exit("error: the image needs CA certificates; install the package ca-certificates")
     files[CERTIFICATES] = (b"\n".join(path.read_bytes() for path in authorities), 0o644)
     files["/etc/os-release"] = (Path("/etc/os-release").read_bytes(), 0o644)
-    for licence in Path(__file__).parent.parent.glob("LICENSE-*"):
+    for licence in Path(__file__).parents[2].glob("LICENSE-*"):
         files[f"/usr/share/doc/punctual/{licence.name}"] = (licence.read_bytes(), 0o644)
     packages = sorted({package_of(path) for path in system} | {"ca-certificates"})
     for package in packages:

@@ -25,7 +25,7 @@ def component(name: str, version: str, namespace: str, qualifiers: str = "") -> 
 
 
 def crates() -> list[Component]:
-    lock = Path(__file__).parent.parent.joinpath("Cargo.lock").read_text()
+    lock = Path(__file__).parents[2].joinpath("Cargo.lock").read_text()
     locked = re.findall(r'name = "(.+)"\nversion = "(.+)"\nsource = .+\nchecksum = "(.+)"', lock)
     checksums = {(name, version): checksum for name, version, checksum in locked}
     options = ["--locked", "--package", "punctual", "--edges", "normal,no-proc-macro", "--prefix", "none", "--color", "never"]
