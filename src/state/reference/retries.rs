@@ -13,6 +13,12 @@ pub(super) fn backoff(policy: &RetryPolicy, n: u32, draw: u32) -> Millis {
     for _ in 1..n {
         numerator *= multiplier;
         denominator *= 1_000;
+        // In lowest terms, so that many attempts with a small multiplier do not overflow.
+        for prime in [2, 5] {
+            while numerator.is_multiple_of(prime) && denominator.is_multiple_of(prime) {
+                (numerator, denominator) = (numerator / prime, denominator / prime);
+            }
+        }
         if numerator / denominator >= max {
             break;
         }
