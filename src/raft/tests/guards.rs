@@ -316,7 +316,7 @@ async fn start_with_log_of(term: u64) -> Result<Subject, Fault> {
     )
     .await;
     let why = forgetful.err().map(|fault| fault.to_string());
-    assert!(why.is_some_and(|why| why.contains("no vote of term 3")));
+    assert!(why.is_some_and(|why| why.contains("no vote for term 3")));
     start_on(&disk, Arc::new(InstantSync), settings(), store).await
 }
 
@@ -334,7 +334,7 @@ async fn log_that_contradicts_the_state_is_replaced_if_older_and_refused_if_newe
     let newer = start_with_log_of(4).await.err();
     let why = newer.map(|fault| fault.to_string()).unwrap_or_default();
     assert!(
-        why.contains("entry 5 of term 4") && why.contains("remove-member"),
+        why.contains("entry 5 is from term 4") && why.contains("remove-member"),
         "{why}"
     );
     Ok(())
