@@ -120,7 +120,7 @@ async fn a_removed_node_says_so_and_stops() {
         .expect("it stops by itself");
     assert_eq!(code, 70);
     let log = cluster.log_tail(node);
-    assert!(log.contains("node was removed from the cluster"), "{log}");
+    assert!(log.contains("it was removed from the cluster"), "{log}");
     let serves = || async {
         let answer = api
             .at(leader, Method::GET, "/v1/cluster", None)
