@@ -272,11 +272,12 @@ async fn every_call_is_let_in_or_denied_by_role_and_reach() {
     assert_eq!(matrix.keys().copied().collect::<BTreeSet<_>>(), routed);
     let mut tokens = Vec::new();
     for role in ROLES {
-        let whole = format!(r#"{{"token": "{role}", "roles": ["{role}"]}}"#);
+        // Other tests cover what needs the permission to read payloads.
+        let whole = format!(r#"{{"token": "{role}", "roles": ["{role}"], "payloads": true}}"#);
         tokens.push((role, false, created(&node, &root, &whole).await));
         if role != "admin" {
             let bound = format!(
-                r#"{{"token": "{role}-a", "roles": ["{role}"], "tenants": ["a-*"], "queues": ["a-*"]}}"#
+                r#"{{"token": "{role}-a", "roles": ["{role}"], "payloads": true, "tenants": ["a-*"], "queues": ["a-*"]}}"#
             );
             tokens.push((role, true, created(&node, &root, &bound).await));
         }
