@@ -45,7 +45,8 @@ fn rust_files(dir: &Path, into: &mut Vec<PathBuf>) {
     };
     for entry in entries.flatten() {
         let path = entry.path();
-        if path.is_dir() {
+        // Installed npm packages may contain Rust files.
+        if path.is_dir() && !path.ends_with("node_modules") {
             rust_files(&path, into);
         } else if path.extension().is_some_and(|e| e == "rs") {
             into.push(path);
