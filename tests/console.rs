@@ -12,11 +12,9 @@ use std::net::TcpStream;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-mod processes;
-#[path = "console/teams.rs"]
 mod teams;
 
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
 
 /// An answer: status, head and body.
 struct Page {

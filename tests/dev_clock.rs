@@ -12,9 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-mod processes;
-
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
 
 const DAILY: &str = "/v1/tenants/default/schedules/daily";
 const EXECUTIONS: &str = "/v1/tenants/default/executions";

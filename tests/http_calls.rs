@@ -13,9 +13,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-mod processes;
-
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
 
 /// A node in development that listens at `listen`.
 fn serve(listen: &str, data: &tempfile::TempDir) -> Process {

@@ -10,9 +10,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-mod processes;
-
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
 
 /// Exit code and errors of `cluster status` with `words` before it.
 fn status(dir: &Path, words: &[&str]) -> (Option<i32>, String) {

@@ -11,11 +11,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-mod processes;
-#[path = "../jepsen/src/skip.rs"]
-mod skip;
-
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
+use crate::skip;
 
 struct Node {
     _server: Option<Process>,

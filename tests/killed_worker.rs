@@ -11,9 +11,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-mod processes;
-
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
 
 fn start(url: &str, words: &[&str]) -> Process {
     let started = punctual(words).env("PUNCTUAL_SERVER", url).spawn();

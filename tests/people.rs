@@ -12,9 +12,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-mod processes;
-
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
 
 /// What every secret here begins with.
 const PLANTED: &str = "5ec2e75ec2e7";

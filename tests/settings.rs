@@ -11,9 +11,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-mod processes;
-
-use processes::{PATIENCE, Process, free_address, punctual};
+use crate::processes::{PATIENCE, Process, free_address, punctual};
 
 struct Node {
     _process: Process,

@@ -336,9 +336,25 @@ fn the_page_of_the_black_box_tests_names_each_file() {
     files.retain(|path| path.parent().is_some_and(|dir| dir.ends_with("tests")));
     let names = files.iter().filter_map(|path| path.file_name()?.to_str());
     let missing: Vec<_> = names
-        .filter(|name| !page.contains(&format!("(tests/{name})")))
+        .filter(|name| *name != "main.rs" && !page.contains(&format!("(tests/{name})")))
         .collect();
     assert!(files.len() > 5 && missing.is_empty(), "{missing:?}");
+}
+
+/// Cargo does not look for test files, so the tests of a file that is not listed would never run.
+#[test]
+fn each_test_program_lists_every_file_of_its_folder() {
+    for folder in ["tests", "jepsen/tests"].map(|folder| root().join(folder)) {
+        let listed = fs::read_to_string(folder.join("main.rs")).expect("main.rs");
+        let mut files = Vec::new();
+        rust_files(&folder, &mut files);
+        files.retain(|path| path.parent() == Some(&folder));
+        let names = files.iter().filter_map(|path| path.file_stem()?.to_str());
+        let missing: Vec<_> = names
+            .filter(|name| *name != "main" && !listed.contains(&format!("mod {name};")))
+            .collect();
+        assert!(files.len() > 5 && missing.is_empty(), "{missing:?}");
+    }
 }
 
 #[test]

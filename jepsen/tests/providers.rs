@@ -11,15 +11,13 @@
     reason = "tests fail by panicking and print figures"
 )]
 
-mod providers {
-    mod crontab;
-    mod faults;
-    mod gate;
-    mod health;
-    mod isolation;
-    mod kit;
-    mod moves;
-    mod pg_cron;
-    mod postgres;
-    mod rig;
-}
+mod crontab;
+mod faults;
+mod gate;
+mod health;
+mod isolation;
+mod kit;
+mod moves;
+mod pg_cron;
+mod postgres;
+mod rig;

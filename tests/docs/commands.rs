@@ -12,8 +12,8 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::{read, root};
 use crate::port::Port;
-use crate::{read, root};
 
 /// The language and content of each code block.
 fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {

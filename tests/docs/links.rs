@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::{read, root};
+use super::{read, root};
 
 /// Directories with build output, installed packages or other people's files.
 const IGNORED: &[&str] = &[

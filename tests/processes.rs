@@ -1,12 +1,12 @@
 //! Real processes of the binary, for tests of what people see.
 
-#[allow(unreachable_pub, reason = "it is public where it lies")]
-#[path = "../../jepsen/src/port.rs"]
-mod port;
+#![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
+
+use crate::port;
 
 /// Wide, because the machine may be loaded.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);

@@ -6,9 +6,6 @@ use std::path::Path;
 
 mod commands;
 mod links;
-#[allow(unreachable_pub, reason = "it is public in the crate that owns it")]
-#[path = "../../jepsen/src/port.rs"]
-mod port;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

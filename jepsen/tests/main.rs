@@ -1,0 +1,29 @@
+//! The black-box tests. They are one program, so that they are linked once.
+
+mod backup;
+mod chaos;
+mod clocks;
+mod consistency;
+mod disks;
+mod elsewhere;
+mod feed;
+mod kill_all;
+mod logs;
+mod lost_disks;
+mod manifests;
+mod membership;
+mod noisy_neighbour;
+mod one_node;
+mod operations;
+mod partitions;
+mod peer_tls;
+mod planned_stops;
+mod power_cut;
+mod providers;
+mod snapshots;
+mod strangers;
+mod suspended;
+mod three_nodes;
+mod upgrade;
+mod workers;
+mod workflow;

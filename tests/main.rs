@@ -1,0 +1,26 @@
+//! The integration tests of the binary. They are one program, so that they are linked once.
+
+mod client_failover;
+mod command_line;
+mod console;
+mod dev_clock;
+mod docs;
+mod http_calls;
+mod https;
+mod import;
+mod killed_worker;
+mod licences;
+mod people;
+mod processes;
+mod released_library;
+mod running_nodes;
+mod scheduled_backups;
+mod settings;
+mod tidy;
+mod worker_kit;
+
+#[allow(unreachable_pub, reason = "it is public in the crate that owns it")]
+#[path = "../jepsen/src/port.rs"]
+mod port;
+#[path = "../jepsen/src/skip.rs"]
+mod skip;
