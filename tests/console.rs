@@ -158,7 +158,7 @@ fn a_minute_of_the_forecast_leads_to_its_schedules() {
     assert!(at.contains(":07:00"), "{at}");
     let minute = browser.get(&format!("/forecast?at={at}")).body;
     assert!(
-        minute.contains("1 occurrence in") && minute.contains("/schedules/hourly"),
+        minute.contains("1 scheduled run in") && minute.contains("/schedules/hourly"),
         "{minute}"
     );
 }

@@ -104,7 +104,7 @@ const fn field(place: &'static str, label: &'static str, hint: &'static str, kin
 const REASON: Field = field("reason", "Reason", "Recorded in the audit log.", Kind::Text);
 const UNTIL: Field = field(
     "/until",
-    "Until",
+    "Pause until",
     "For example 2027-03-01T09:00:00Z. If empty, it stays paused until it is resumed.",
     Kind::Text,
 );
@@ -123,7 +123,7 @@ const LABELS: Field = field(
 const ATTEMPTS: Field = field(
     "/retry/max_attempts",
     "Maximum attempts",
-    "Including the first one.",
+    "The first attempt counts too.",
     Kind::Number,
 );
 const QUEUE: Field = field(
@@ -141,7 +141,7 @@ const PRIORITY: Field = field(
 const MAX_LEASED: Field = field(
     "/max_leased",
     "Maximum running",
-    "Further executions wait. No limit if empty.",
+    "Executions beyond this number wait. No limit if empty.",
     Kind::Number,
 );
 const DELAY: Field = field(
@@ -171,20 +171,20 @@ const fn action(
 
 const RATE: Field = field(
     "/rate",
-    "Maximum per second",
-    "Limits the load on other jobs.",
+    "Maximum items per second",
+    "A lower rate leaves more capacity for other jobs.",
     Kind::Number,
 );
 const CANARY: Field = field(
     "/canary",
-    "Canary executions",
-    "The rest wait until this many have been attempted.",
+    "Trial executions",
+    "When replaying or backfilling, run this many first. The rest start after these have been attempted.",
     Kind::Number,
 );
 const MAX_FAILED: Field = field(
     "/max_failed",
     "Failure limit in percent",
-    "Pauses the operation if more fail their first attempt.",
+    "The operation pauses if more than this percentage of its executions fail their first attempt.",
     Kind::Number,
 );
 
@@ -220,7 +220,7 @@ const ACTIONS: &[Action] = &[
             field(
                 "/catch_up",
                 "Catch up",
-                "Which runs missed during the pause to start.",
+                "Choose which of the runs that were missed during the pause start now.",
                 Kind::Choice(&["none", "latest", "all"]),
             ),
             REASON,
@@ -308,7 +308,12 @@ const ACTIONS: &[Action] = &[
             "New execution",
             "The execution was created.",
             &[
-                field("/kind", "Kind", "Selects the worker's handler.", Kind::Text),
+                field(
+                    "/kind",
+                    "Kind",
+                    "The job type, which selects the handler in the worker.",
+                    Kind::Text,
+                ),
                 QUEUE,
                 PAYLOAD,
                 LABELS,
@@ -329,7 +334,7 @@ const ACTIONS: &[Action] = &[
                 field(
                     "/mode",
                     "If it is running",
-                    "request asks the worker to stop. now revokes the lease immediately.",
+                    "By default, the execution ends when its worker has stopped it.",
                     Kind::Choice(&["request", "now"]),
                 ),
                 REASON,
@@ -349,8 +354,8 @@ const ACTIONS: &[Action] = &[
         &[
             field(
                 "/due_at",
-                "At",
-                "For example 2027-03-01T09:00:00Z. Or give a delay instead.",
+                "New start time",
+                "For example 2027-03-01T09:00:00Z. Enter either this or a delay.",
                 Kind::Text,
             ),
             DELAY,
@@ -382,20 +387,20 @@ const ACTIONS: &[Action] = &[
         source: Source::Present("getQueue"),
         ..action(
             "putQueue",
-            "Limits",
+            "Edit limits",
             "Saved.",
             &[
                 MAX_LEASED,
                 field(
                     "/max_pending",
                     "Maximum pending",
-                    "Further submissions are rejected. No limit if empty.",
+                    "When this many executions are waiting, new ones are rejected. No limit if empty.",
                     Kind::Number,
                 ),
                 field(
                     "/order",
                     "Order",
-                    "Whether tenant shares or priorities are considered first.",
+                    "The order in which executions start.",
                     Kind::Choice(&["fair_first", "priority_first"]),
                 ),
                 REASON,
@@ -408,7 +413,7 @@ const ACTIONS: &[Action] = &[
         source: Source::Present("getTenant"),
         ..action(
             "putTenant",
-            "Limits",
+            "Edit limits",
             "Saved.",
             &[
                 field(
@@ -426,7 +431,7 @@ const ACTIONS: &[Action] = &[
                 ),
                 field(
                     "/open_executions_max",
-                    "Maximum open executions",
+                    "Maximum unfinished executions",
                     "No limit if empty.",
                     Kind::Number,
                 ),
@@ -468,7 +473,7 @@ const ACTIONS: &[Action] = &[
     },
     action(
         "acceptClock",
-        "Accept the clock",
+        "Accept the leader's clock",
         "The cluster now follows the leader's wall clock.",
         &[],
     ),

@@ -193,11 +193,7 @@ impl<'a> Doing<'a> {
     /// The page's title. A bulk operation is named after its action.
     fn verb(&self) -> &'static str {
         match (self.action.call, self.visitor.param("/action")) {
-            ("createOperation", Some("replay")) => "Replay dead letters",
-            ("createOperation", Some("discard")) => "Discard dead letters",
-            ("createOperation", Some("cancel")) => "Cancel executions",
-            ("createOperation", Some("pause_schedules")) => "Pause schedules",
-            ("createOperation", Some("resume_schedules")) => "Resume schedules",
+            ("createOperation", Some(action)) => crate::words::operation(action),
             ("replayExecution", _) if self.visitor.param("/force").is_some() => "Run again",
             _ => self.action.verb,
         }
@@ -208,6 +204,8 @@ impl<'a> Doing<'a> {
         let names = [
             "execution",
             "schedule",
+            "channel",
+            "operation",
             "queue",
             "worker",
             "node",
@@ -328,7 +326,8 @@ async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, Refused> {
         .items
         .into_iter()
         .find(|item| Some(item.generation) == wanted);
-    let found = found.ok_or_else(|| Refused::new(404, "That version is no longer kept", ""))?;
+    let found = found
+        .ok_or_else(|| Refused::new(404, "Version not found", "That version is no longer kept."))?;
     Json::from_value(&found.schedule).map_err(|error| Refused::unwritable(&error))
 }
 

@@ -25,6 +25,7 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 mod visitor;
+mod words;
 
 use std::sync::Arc;
 

@@ -148,6 +148,8 @@ impl Mark {
         };
         match state {
             ExecutionState::Leased => Self::new(class, mark, "running"),
+            ExecutionState::BackingOff => Self::new(class, mark, "awaiting retry"),
+            ExecutionState::DeadLettered => Self::new(class, mark, "failed"),
             _ => Self::new(class, mark, state.as_str()),
         }
     }

@@ -53,7 +53,7 @@ impl fmt::Display for Bars {
         write!(
             f,
             "</svg><figcaption><span>1 h ago</span><span><i class=\"pale\"></i> {pale} <i class=\"{class}\"></i> {strong} · \
-             up to {top}, log scale</span><span>now</span></figcaption></figure>"
+             peak {top}, logarithmic scale</span><span>now</span></figcaption></figure>"
         )
     }
 }

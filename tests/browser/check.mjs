@@ -58,6 +58,8 @@ async function looksRight(name, options, { rules, token, paths = pages } = {}) {
     // The forecast has a link for each of 1,440 minutes, and does not refresh itself.
     assert(size < (title === 'forecast' ? 140_000 : 40_000), `${title}: ${size} bytes`);
     assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} ${title} is too wide`);
+    const scrolling = await page.locator('.wide:not(.matrix)').evaluateAll(lists => lists.filter(it => it.scrollWidth > it.clientWidth).length);
+    assert(name !== 'phone' || scrolling === 0, `${title} has a list that scrolls sideways on a phone`);
     // The policy of the pages lets no script in but theirs; the debugger's own way is not held to it.
     await page.evaluate(axe);
     const { violations } = await page.evaluate(runOnly => globalThis.axe.run({ exclude: ['#types > :nth-child(n+5)'] }, { runOnly, resultTypes: ['violations'] }), rules);
@@ -123,7 +125,7 @@ for (const how of ['by mouse', 'without scripts', 'by keyboard']) {
       await page.waitForTimeout(100);
     }
     await page.reload();
-    await says(page, '10 of 10 tried');
+    await says(page, '10 of 10 attempted');
     await says(page, 'Paused by');
     punctual('operation', 'abort', operation.split('/').pop());
   });

@@ -43,7 +43,7 @@ export async function startIncident({ api, punctual, nodes, node, visitor, says,
     await log.locator('.fg1', { hasText: 'disk full' }).waitFor();
     const printed = Number((await log.textContent()).match(/rows: (\d+)/)[1]);
     assert.deepEqual(await rows(), Array.from({ length: printed }, (_, index) => index + 1));
-    await page.locator('#head', { hasText: 'dead lettered' }).waitFor();
+    await page.locator('#head', { hasText: 'failed' }).waitFor();
     await page.locator('#error', { hasText: 'disk full' }).waitFor();
     const download = await page.getByRole('link', { name: 'Download' }).evaluate(async link => (await fetch(link.href)).text());
     assert(download.includes(`\u001b[1;32mconnected`) && download.includes(`row ${printed}\n`), download);

@@ -74,7 +74,7 @@ export async function plansAndDrift({ base, headers, api, punctual, visitor, say
   await author.goto(base + resource);
   await says(author, "select '<b>'");
   await act(author, 'Accept');
-  await says(author, /somebody else has to approve it[^]*call invoices[^]*select '<b>'/);
+  await says(author, /someone else must approve it[^]*call invoices[^]*select '<b>'/);
   const pages = { plans: '/plans', plan: new URL(author.url()).pathname, drift: '/drift', resource };
   await Promise.all([author, ada, bob].map(page => page.context().close()));
   console.log('a plan is approved by another person and applied; drift is repaired, or accepted by a plan');

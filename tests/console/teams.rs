@@ -182,7 +182,7 @@ fn executions_are_found_by_label_and_time_and_failures_are_readable() {
     let preview = admin.post(form, &[("try", "1")]).body;
     assert!(
         preview.contains("<h1>Cancel executions")
-            && preview.contains("cancel: 1, starting with run-c"),
+            && preview.contains("affect 1 item, starting with run-c"),
         "{preview}"
     );
 }
@@ -277,7 +277,7 @@ fn a_selection_across_tenants_does_only_the_steps_that_were_confirmed() {
         ];
         admin.post("/do/selected", &fields).body
     };
-    assert!(confirm(&plan.hidden("item")).contains("Done for 1 of 1"));
+    assert!(confirm(&plan.hidden("item")).contains("succeeded for 1 of 1"));
     admin.shows("/executions?state=cancelled", &["run-a"], &["run-b"]);
     admin.shows(
         "/t/billing/executions/run-a",
@@ -285,7 +285,7 @@ fn a_selection_across_tenants_does_only_the_steps_that_were_confirmed() {
         &[],
     );
     // It finished after the plan to start it was shown.
-    assert!(confirm("start/billing/run-a").contains("Done for 0 of 1"));
+    assert!(confirm("start/billing/run-a").contains("succeeded for 0 of 1"));
     // A second click creates no second execution.
     for _ in 0..2 {
         let page = confirm("rerun/billing/run-a");

@@ -30,7 +30,7 @@ pub(super) const ACTIONS: &[Action] = &[
         ..action(
             "acceptDrift",
             "Accept",
-            "This plan accepts the drift. Make the same change in the manifest, or the next apply will undo it.",
+            "This plan makes the provider's current job the desired state. Make the same change in the manifest, or the next apply will undo it.",
             &[REASON],
         )
     },

@@ -26,13 +26,13 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
     text("/rule/every", "Interval", "For example 15m."),
     text(
         "/rule/at",
-        "Once, at",
+        "One time only",
         "A timestamp, or a local time such as 2027-03-01T09:00:00.",
     ),
     text(
         "/rule/after_end",
         "Delay after the previous run",
-        "For example 10m.",
+        "For example 10m, counted from the end of the previous run.",
     ),
     field(
         "/rule/rrule",
@@ -49,7 +49,7 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
     text(
         "/kind",
         "Kind",
-        "Selects the worker's handler. The schedule's name if empty.",
+        "The job type, which selects the handler in the worker. Defaults to the schedule's name.",
     ),
     PAYLOAD,
     text(
@@ -57,7 +57,7 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "URL",
         "A node sends the request, so no worker, kind or payload is needed.",
     )
-    .starts("Or an HTTP job"),
+    .starts("HTTP job, instead of a job for a worker"),
     text(
         "/http/method",
         "Method",
@@ -79,17 +79,17 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
     text(
         "/http/sign",
         "Signing secret",
-        "Name of the secret for Standard Webhooks signatures.",
+        "The name of a stored secret. Requests are signed with it in the Standard Webhooks format.",
     ),
     field(
         "/http/expect",
-        "Statuses that mean success",
+        "Status codes that mean success",
         "For example 200, 404. If empty, 200 to 299.",
         Kind::List,
     ),
     field(
         "/http/retry_on",
-        "Further statuses to retry",
+        "Other status codes to retry",
         "408, 425, 429 and 500 to 599 are always retried.",
         Kind::List,
     ),
@@ -113,27 +113,27 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
     field(
         "/pause_after_failures",
         "Pause after failures",
-        "Number of failed runs in a row. Never if empty.",
+        "Pause the schedule after this many failed runs in a row. Never if empty.",
         Kind::Number,
     ),
     field(
         "/misfire/policy",
         "Missed runs",
-        "Which runs to start after an outage.",
+        "What to do with runs that were missed, for example during an outage.",
         Kind::Choice(&["skip", "fire_latest", "fire_all"]),
     )
     .starts("Policies"),
     field(
         "/overlap/policy",
         "Overlapping runs",
-        "What to do if the previous run has not finished.",
+        "What to do with new runs while an earlier run has not finished.",
         Kind::Choice(&["allow", "skip", "buffer_one", "buffer", "cancel_running"]),
     ),
     PRIORITY,
     text(
         "/concurrency_key",
         "Concurrency key",
-        "Executions with the same key share its limits.",
+        "Limits how many executions with this key run at the same time.",
     ),
     REASON.starts("Audit log"),
 ];

@@ -190,8 +190,8 @@ async fn plan(visitor: &Visitor, item: &str, is_cancel: bool) -> Row {
         Ok(step) if visitor.may(step.call) => {
             (row.step, row.text) = (Some(step.name), step.planned.to_owned());
         }
-        Ok(_) => row.text = "Skip: your token's roles do not allow this".to_owned(),
-        Err(why) => row.text = format!("Skip: {why}"),
+        Ok(_) => row.text = "Skipped because your token's roles do not allow this".to_owned(),
+        Err(why) => row.text = format!("Skipped because {why}"),
     }
     // The page needs only these fields, and 500 payloads would be large.
     row.execution = read.ok().map(|it| Execution {

@@ -30,14 +30,18 @@ fn verdict(cluster: &Cluster) -> String {
     match (voters, there, spare) {
         (0 | 1, ..) => "This cluster has one node. Nothing runs while it is down.".to_owned(),
         (_, _, 0) if there < voters => {
-            format!("{there} of {voters} voters are up. One more failure will stop the cluster.")
+            format!(
+                "{there} of {voters} voting nodes are up. One more failure will stop the cluster."
+            )
         }
         (_, _, 0) => "The cluster cannot tolerate a node failure.".to_owned(),
         (_, _, 1) => {
-            format!("The cluster can tolerate one node failure: {there} of {voters} voters are up.")
+            format!(
+                "The cluster can tolerate one node failure: {there} of {voters} voting nodes are up."
+            )
         }
         (..) => format!(
-            "The cluster can tolerate {spare} node failures: {there} of {voters} voters are up."
+            "The cluster can tolerate {spare} node failures: {there} of {voters} voting nodes are up."
         ),
     }
 }

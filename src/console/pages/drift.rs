@@ -109,9 +109,13 @@ fn actions(visitor: &Visitor, it: &ResourceHealth) -> Vec<Button> {
             "Approve",
             open.is_some_and(|it| it.approvals_missing > 0),
         ),
-        ("undo", "Undo the move", open.is_some_and(|it| it.undoable)),
-        ("abandon", "Abandon", is_stuck && open.is_some()),
-        ("reconcile", "Observe now", is_outside),
+        (
+            "undo",
+            "Move the job back",
+            open.is_some_and(|it| it.undoable),
+        ),
+        ("abandon", "Abandon the change", is_stuck && open.is_some()),
+        ("reconcile", "Check the provider now", is_outside),
         (
             "pause",
             "Pause changes",

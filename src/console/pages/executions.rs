@@ -29,11 +29,11 @@ const FILTERS: [(&str, &str, &str); 11] = [
 pub(super) const OPEN: &str = "waiting,ready,leased,backing_off";
 /// Values of the state filter, with their labels.
 const STATES: [(&str, &str); 10] = [
-    (OPEN, "not finished"),
+    (OPEN, "unfinished"),
     ("waiting", "waiting"),
     ("ready", "ready"),
     ("leased", "running"),
-    ("backing_off", "backing off"),
+    ("backing_off", "awaiting retry"),
     ("succeeded", "succeeded"),
     ("dead_lettered,expired", "failed or expired"),
     ("dead_lettered", "failed (dead letter)"),

@@ -90,7 +90,7 @@ impl Page<'_> {
         let count = self.it.minutes.iter().sum();
         let about = if self.it.sampled { "About " } else { "" };
         format!(
-            "{about}{} occurrence{}",
+            "{about}{} scheduled run{}",
             grouped(count),
             if count == 1 { "" } else { "s" }
         )

@@ -58,7 +58,7 @@ impl Log {
             if entry.dropped_bytes > 0 {
                 let bytes = crate::show::grouped(entry.dropped_bytes);
                 terminal.mark(&format!(
-                    "{bytes} bytes dropped by the log's size or rate limit"
+                    "{bytes} bytes were dropped because the log reached its size or rate limit"
                 ));
             }
             terminal.write(&entry.text);

@@ -64,7 +64,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
     };
     let lists = [
         ("Schedules", "schedules".to_owned()),
-        ("Open executions", format!("executions?state={OPEN}")),
+        ("Unfinished executions", format!("executions?state={OPEN}")),
         ("Running now", "executions?state=leased".to_owned()),
     ];
     let tiles = lists.into_iter().zip(counts.into_iter().flatten());
@@ -137,7 +137,7 @@ impl Page<'_> {
             ConcernObject::Cluster => ("/cluster".to_owned(), "Open"),
             ConcernObject::DeadLetters => (format!("/t/{tenant}/dead-letters/{id}"), "Review"),
             ConcernObject::Schedule => (format!("/t/{tenant}/schedules/{id}"), "Open"),
-            ConcernObject::Queue => (format!("/queues/{id}"), "Explain"),
+            ConcernObject::Queue => (format!("/queues/{id}"), "See why"),
             ConcernObject::Operation => (format!("/operations/{id}"), "Open"),
             ConcernObject::Resources => (format!("/drift?sync={id}"), "Open"),
             ConcernObject::Provider => (format!("/drift?provider={id}"), "Open"),
@@ -159,7 +159,7 @@ impl Page<'_> {
 
     fn lateness(&self, minutes: &[Activity]) -> Bars {
         Bars {
-            names: ["p99", "p50"],
+            names: ["99th percentile", "median"],
             class: "run",
             unit: measured,
             minutes: minutes

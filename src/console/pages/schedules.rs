@@ -172,7 +172,7 @@ fn day_shown(day: &ScheduleDay) -> (Mark, String) {
     (
         Mark::named(word),
         format!(
-            "{date}: {succeeded} succeeded, {failed} failed, {cancelled} cancelled; up to {late} late"
+            "{date}: {succeeded} succeeded, {failed} failed, {cancelled} cancelled; longest start delay {late}"
         ),
     )
 }
@@ -323,9 +323,12 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
             Json::from_value(&schedule.concurrency_key),
         ),
         shown("labels", Json::from_value(&schedule.labels)),
-        shown("requires", Json::from_value(&schedule.requires)),
-        shown("misfire", Json::from_value(&schedule.misfire)),
-        shown("overlap", Json::from_value(&schedule.overlap)),
+        shown(
+            "required worker labels",
+            Json::from_value(&schedule.requires),
+        ),
+        shown("missed runs", Json::from_value(&schedule.misfire)),
+        shown("overlapping runs", Json::from_value(&schedule.overlap)),
         shown("retry", Json::from_value(&schedule.retry)),
         schedule.notify.as_ref().map(|notify| {
             let events = notify.events().unwrap_or_default().join(", ");
@@ -334,7 +337,7 @@ fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
         }),
         shown("timeouts", Json::from_value(&schedule.timeouts)),
         shown(
-            "pauses after",
+            "pause after failures",
             Json::from_value(&schedule.pause_after_failures),
         ),
     ];

@@ -1,0 +1,90 @@
+//! Plain English for the API's identifiers: reasons, policies, actions and health checks.
+
+/// Why an execution finished, or why a run was skipped.
+pub(crate) fn reason(id: &str) -> String {
+    phrase(
+        id,
+        &[
+            ("cancel_requested", "cancelled on request"),
+            ("attempts_exhausted", "all attempts failed"),
+            ("max_elapsed", "the time limit for retries passed"),
+            ("non_retryable", "the error does not allow a retry"),
+            ("poison", "its worker was lost too many times in a row"),
+            ("start_timeout", "no worker started it in time"),
+            ("total_timeout", "it exceeded its total timeout"),
+            ("removed", "its tenant or schedule was deleted"),
+            ("dependency_unmet", "a dependency did not end as required"),
+            ("paused", "the schedule was paused"),
+            ("overlap", "an earlier run had not finished"),
+            ("misfire", "too late to start"),
+            ("calendar", "the date is excluded"),
+            ("dst_gap", "a clock change skipped this time"),
+            ("quota", "a quota was reached"),
+            ("superseded", "the schedule was edited"),
+        ],
+    )
+}
+
+/// An option of a form's drop-down list.
+pub(crate) fn option(id: &str) -> String {
+    phrase(
+        id,
+        &[
+            ("none", "None"),
+            ("latest", "Only the latest"),
+            ("all", "All"),
+            ("request", "Ask the worker to stop"),
+            ("now", "Cancel without waiting for the worker"),
+            ("fair_first", "Share among tenants, then by priority"),
+            ("priority_first", "By priority, then share among tenants"),
+            ("skip", "Skip them"),
+            ("fire_latest", "Run only the latest"),
+            ("fire_all", "Run all of them"),
+            ("allow", "Run them at the same time"),
+            ("buffer_one", "Queue one and skip the rest"),
+            ("buffer", "Queue them"),
+            ("cancel_running", "Cancel the earlier run"),
+        ],
+    )
+}
+
+/// The title of a bulk operation's action.
+pub(crate) fn operation(id: &str) -> &'static str {
+    match id {
+        "replay" => "Replay dead letters",
+        "discard" => "Discard dead letters",
+        "cancel" => "Cancel executions",
+        "pause_schedules" => "Pause schedules",
+        "resume_schedules" => "Resume schedules",
+        "delete_schedules" => "Delete schedules",
+        "update_schedules" => "Update schedules",
+        "backfill" => "Backfill",
+        "delete_tenant" => "Delete tenant",
+        _ => "Bulk operation",
+    }
+}
+
+/// The name of a node's health check.
+pub(crate) fn check(id: &str) -> String {
+    phrase(
+        id,
+        &[
+            ("raft", "replication"),
+            ("recovered", "recovery"),
+            ("accepting", "requests"),
+            ("http_worker", "HTTP jobs"),
+            ("office", "leader's duties"),
+        ],
+    )
+}
+
+/// The name of a value that a form takes from its address.
+pub(crate) fn preset(pointer: &str) -> String {
+    let name = pointer.rsplit('/').next().unwrap_or_default();
+    phrase(name, &[("group", "error group"), ("due_to", "due before")])
+}
+
+fn phrase(id: &str, phrases: &[(&str, &str)]) -> String {
+    let found = phrases.iter().find(|(known, _)| *known == id);
+    found.map_or_else(|| id.replace('_', " "), |(_, text)| (*text).to_owned())
+}
