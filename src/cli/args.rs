@@ -215,7 +215,9 @@ impl Connection {
             deadline: self.timeout,
             try_timeout: Options::default().try_timeout.min(self.timeout),
         };
-        Ok(Client::connect(&self.server, options)?.forcing(self.force_managed))
+        // A command talks to the nodes that --server names. The hop to the leader costs little next to starting a process.
+        let client = Client::connect(&self.server, options)?.without_leader_discovery();
+        Ok(client.forcing(self.force_managed))
     }
 }
 

@@ -135,7 +135,7 @@ impl Lane {
             .exchange(&request, Instant::now() + client.options.try_timeout)
             .await;
         match sent {
-            Ok(response) if response.status == 200 => distribute(batch, &response, (at, server)),
+            Ok(response) if response.status == 200 => distribute(batch, &response, (at, &server)),
             Ok(response) if !matches!(response.status, 429 | 502..=504) => {
                 if lacks_item_keys(&response) {
                     self.batcher.0.lock().off_until = Some(Instant::now() + OLD_SERVER_FOR);
@@ -144,7 +144,7 @@ impl Lane {
             // The server is away or busy: each caller retries as it would alone.
             failed => {
                 for (call, result) in batch {
-                    let verdict = call.judge(server, failed.clone());
+                    let verdict = call.judge(&server, failed.clone());
                     if matches!(
                         verdict,
                         Verdict::Again {

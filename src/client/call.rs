@@ -95,8 +95,11 @@ impl Call {
     /// # Errors
     /// [`Error::Settings`] when the value cannot be JSON.
     pub fn json<B: Serialize + ?Sized>(mut self, body: &B) -> Result<Self, Error> {
-        let bytes = serde_json::to_vec(body)
-            .map_err(|e| Error::Settings(format!("the body cannot be written as JSON: {e}")))?;
+        let bytes = serde_json::to_vec(body).map_err(|e| {
+            Error::Settings(format!(
+                "the request body cannot be serialised as JSON: {e}"
+            ))
+        })?;
         self.body = Some(bytes);
         Ok(self)
     }
@@ -132,6 +135,14 @@ impl Call {
     pub const fn within(mut self, limit: Duration) -> Self {
         self.limit = Some(limit);
         self
+    }
+
+    /// Whether it is job traffic, which every node would forward to the leader. Other requests may be about the node that
+    /// the caller named.
+    pub(super) fn is_for_leader(&self) -> bool {
+        const PATHS: [&str; 3] = ["/v1/tenants/", "/v1/queues/", "/v1/leases"];
+        PATHS.iter().any(|path| self.path.starts_with(path))
+            && !self.query.iter().any(|(name, _)| *name == "consistency")
     }
 
     pub(super) fn request(&self, server: &str, timeout: Duration) -> Request {
@@ -236,8 +247,10 @@ fn problem_of(server: &str, response: &Response) -> Problem {
             Problem {
                 status: response.status,
                 code: "not_punctual".into(),
-                title: format!("{server} answered {}", response.status),
-                detail: format!("not a problem document; is this a Punctual server? {shown}"),
+                title: format!("{server} responded with {}", response.status),
+                detail: format!(
+                    "the error response is not in Punctual's format; is this a Punctual server? {shown}"
+                ),
                 ..Problem::default()
             }
         }
@@ -307,7 +320,7 @@ impl<T: DeserializeOwned> Answer<T> {
             detail: what,
         };
         let text = String::from_utf8(response.body.clone())
-            .map_err(|e| unreadable(format!("the answer is not UTF-8: {e}")))?;
+            .map_err(|e| unreadable(format!("it is not valid UTF-8: {e}")))?;
         // 204 and an empty 200 read as null, which `()` and `Option` take.
         let source = if text.trim().is_empty() {
             "null"
@@ -323,7 +336,7 @@ impl<T: DeserializeOwned> Answer<T> {
                     tracing::warn!(
                         one.field,
                         one.value,
-                        "the server sent a value that this version does not know"
+                        "the server sent an enum value that this client does not know; upgrade the client"
                     );
                     unknown.insert(one);
                 }

@@ -8,6 +8,7 @@
 //!    the contract.
 //! 2. No call outlives its deadline ([`Options::deadline`], plus the wait it asks the server for).
 //! 3. The next server of the list is tried when one cannot be reached or has no leader; any node takes any call.
+//! 4. Job traffic goes straight to the leader when it is reachable; see [`Client::without_leader_discovery`].
 //!
 //! ```no_run
 //! use punctual_client::{Client, Options};
@@ -62,6 +63,7 @@ mod feed;
 mod foreign;
 mod governance;
 mod health;
+mod leader;
 mod leases;
 mod lenient;
 mod lists;
@@ -94,6 +96,8 @@ pub use lists::{AuditFilter, ListFilter};
 pub use logs::LogQuery;
 pub use operations::Steer;
 pub use pauses::ThrottleOf;
+/// The request and response types, so that an application needs only this crate.
+pub use punctual_wire as wire;
 pub use retry::{Backoff, random_id};
 pub use schedules::PutCondition;
 pub use servers::ServerList;
@@ -102,6 +106,11 @@ pub use token::ApiToken;
 pub use transport::{Body, HttpTransport, Request, Response, Transport, TransportError};
 
 use call::Verdict;
+
+/// Compiles the README's example with the documentation tests.
+#[cfg(doctest)]
+#[doc = include_str!("README.md")]
+struct Readme;
 
 /// Body of a batch: the items as they serialise, so that payloads keep their text.
 #[derive(Serialize)]
@@ -146,6 +155,8 @@ pub struct Client {
     forces: bool,
     /// `None`: see [`Client::without_batching`].
     batcher: Option<Arc<batching::Batcher>>,
+    /// `None`: see [`Client::without_leader_discovery`].
+    leader: Option<Arc<leader::Leader>>,
     unknown: Arc<Mutex<BTreeSet<UnknownValue>>>,
 }
 
@@ -157,7 +168,7 @@ impl Client {
     pub fn connect(servers: &str, options: Options) -> Result<Self, Error> {
         let servers: ServerList = servers.parse()?;
         let transport = HttpTransport::new(options.authorities.as_ref(), servers.any_secured())?;
-        Ok(Self::with_transport(servers, Arc::new(transport), options))
+        Ok(Self::with_transport(servers, Arc::new(transport), options).with_leader_discovery())
     }
 
     /// A client over another transport (tests).
@@ -173,7 +184,26 @@ impl Client {
             options,
             forces: false,
             batcher: Some(Arc::default()),
+            leader: None,
             unknown: Arc::default(),
+        }
+    }
+
+    fn with_leader_discovery(mut self) -> Self {
+        let (transport, servers) = (Arc::clone(&self.transport), Arc::clone(&self.servers));
+        self.leader = Some(leader::Leader::new(transport, servers));
+        self
+    }
+
+    /// A clone that sends every request to the servers that it was given, in their order.
+    ///
+    /// By default, job traffic moves to the leader once a node has named it and that address has proved, without the token,
+    /// to be the same node. Turn this off if all requests must pass through a proxy.
+    #[must_use]
+    pub fn without_leader_discovery(&self) -> Self {
+        Self {
+            leader: None,
+            ..self.clone()
         }
     }
 
@@ -278,24 +308,35 @@ impl Client {
 
     async fn one_try(&self, call: &Call, deadline: Instant) -> (usize, Verdict) {
         let (at, server, answer) = self.exchange(call, deadline).await;
-        (at, call.judge(server, answer))
+        (at, call.judge(&server, answer))
     }
 
-    /// Sends one request to the current server, and returns that server's position and URL with the response.
+    /// Sends one request to the leader or else the current server, and returns that server's position and URL with the response.
     async fn exchange(
         &self,
         call: &Call,
         deadline: Instant,
-    ) -> (usize, &str, Result<Response, TransportError>) {
-        let (at, server) = self.servers.current();
+    ) -> (usize, String, Result<Response, TransportError>) {
+        let leader = self.leader.as_ref().filter(|_| call.is_for_leader());
+        let (at, server) = match leader.and_then(|leader| leader.address()) {
+            // No server has this position, so a failure of the leader does not move the list on.
+            Some(address) => (self.servers.len(), address),
+            None => {
+                let (at, server) = self.servers.current();
+                (at, server.to_owned())
+            }
+        };
         let left = deadline.saturating_duration_since(Instant::now());
         let limit = call.limit.unwrap_or(self.options.try_timeout);
         let timeout = (self.options.try_timeout.min(limit) + call.wait).min(left);
-        let request = self.request(call, server, timeout);
+        let request = self.request(call, &server, timeout);
         let answer = match tokio::time::timeout(timeout, self.transport.send(request)).await {
             Ok(answer) => answer,
             Err(_) => Err(TransportError::TimedOut(timeout)),
         };
+        if let Some(leader) = leader {
+            leader.observe(&server, &answer);
+        }
         (at, server, answer)
     }
 

@@ -30,6 +30,10 @@ impl ServerList {
         self.urls.is_empty()
     }
 
+    pub(super) fn urls(&self) -> &[String] {
+        &self.urls
+    }
+
     /// Whether one of them speaks HTTPS.
     pub(super) fn any_secured(&self) -> bool {
         self.urls.iter().any(|url| url.starts_with(HTTPS))
@@ -76,7 +80,7 @@ impl FromStr for ServerList {
     }
 }
 
-fn base_url(text: &str) -> Result<String, String> {
+pub(super) fn base_url(text: &str) -> Result<String, String> {
     let (scheme, rest) = match text.strip_prefix(HTTPS) {
         Some(rest) => (HTTPS, rest),
         None => (HTTP, text.strip_prefix(HTTP).unwrap_or(text)),
@@ -88,7 +92,7 @@ fn base_url(text: &str) -> Result<String, String> {
         Ok(url)
     } else {
         Err(format!(
-            "{text:?} is not the address of a server; write http://host:port or https://host:port"
+            "{text:?} is not a valid server URL; use http://host:port or https://host:port"
         ))
     }
 }

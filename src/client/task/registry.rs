@@ -1,6 +1,8 @@
 //! The worker's side of typed tasks: one handler that runs the function registered for each kind.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::BTreeMap;
+use std::panic::Location;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -10,6 +12,10 @@ use serde::de::DeserializeOwned;
 
 use super::Task;
 use crate::worker::{Handler, Outcome, Settings, Work};
+use punctual_wire::Json;
+
+/// Leaves room for JSON escapes within the limit of an error's details.
+const STACK_CHARS_MAX: usize = 6_000;
 
 type Function = Box<dyn Fn(Work) -> BoxFuture<'static, Outcome> + Send + Sync>;
 
@@ -58,8 +64,7 @@ impl Tasks {
         self
     }
 
-    /// Settings for a worker that claims exactly these tasks, and runs `slots` jobs at a time. It prefers the queues in the
-    /// order of registration.
+    /// Settings for a worker that claims exactly these tasks, and runs `slots` jobs at a time. Its queues take turns.
     #[must_use]
     pub fn settings(&self, slots: u32) -> Settings {
         Settings {
@@ -76,6 +81,8 @@ impl Tasks {
 }
 
 impl Handler for Tasks {
+    const ROTATES_QUEUES: bool = true;
+
     async fn run(&self, work: Work) -> Outcome {
         let kind = work.lease().kind.as_str();
         match self.functions.get(kind) {
@@ -111,13 +118,26 @@ impl TaskError {
 }
 
 /// Takes `std::error::Error` types, boxed errors, `anyhow::Error` and strings. The message includes the chain of causes.
+/// `details.stack` has the position of the `?`, and a backtrace if `RUST_BACKTRACE` is set.
 impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for TaskError {
+    #[track_caller]
     fn from(error: E) -> Self {
         let error = error.into();
         let mut message = error.to_string();
         for cause in std::iter::successors(error.source(), |cause| cause.source()) {
             message.push_str(&format!(": {cause}"));
         }
-        Self::retryable("Error", message)
+        let mut stack = format!("at {}", Location::caller());
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            stack.push_str(&format!("\n{backtrace}"));
+        }
+        let stack: String = stack.chars().take(STACK_CHARS_MAX).collect();
+        let mut outcome = Outcome::fail("Error", message);
+        if let Outcome::Failure { error, .. } = &mut outcome {
+            error.details = Json::from_value(&BTreeMap::from([("stack", stack)]))
+                .unwrap_or_else(|_| Json::null());
+        }
+        Self(outcome)
     }
 }

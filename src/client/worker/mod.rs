@@ -96,7 +96,7 @@ pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();
 pub struct Settings {
     /// Unique per process start; drawn by [`Settings::for_queues`].
     pub worker_id: String,
-    /// Queues in order of preference; at least one.
+    /// Queues in order of preference, unless the handler sets [`Handler::ROTATES_QUEUES`]; at least one.
     pub queues: Vec<String>,
     /// Handlers at a time, 1 to 1,000.
     pub slots: u32,
@@ -160,6 +160,9 @@ pub trait Handler: Send + Sync + 'static {
     /// reported, and count in [`Summary::lost`].
     const ENDS_LEASE: bool = false;
 
+    /// Whether the worker's queues take turns at being preferred, so that a busy queue cannot starve the others.
+    const ROTATES_QUEUES: bool = false;
+
     /// Runs until done. The future is dropped when the lease ends first; [`Work::stopped`] tells a little earlier.
     fn run(&self, work: Work) -> impl Future<Output = Outcome> + Send;
 }
@@ -200,7 +203,7 @@ impl Work {
     #[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn set_progress(&self, progress: Json) {
         if let Err(error) = self.try_set_progress(&progress) {
-            tracing::warn!(execution = self.lease().execution_id, %error, "progress dropped");
+            tracing::warn!(execution = self.lease().execution_id, %error, "a job's progress update was discarded");
         }
     }
 
@@ -380,10 +383,10 @@ fn check(settings: &Settings) -> Result<(), Error> {
     }
     let lease = Duration::from_secs(1)..=Duration::from_secs(86_400);
     if !lease.contains(&settings.lease) {
-        return wrong("a lease lasts 1s to 24h");
+        return wrong("the lease duration must be between 1s and 24h");
     }
     if settings.wait > Duration::from_secs(60) {
-        return wrong("a claim waits at most 60s");
+        return wrong("the wait time of a claim request must be at most 60s");
     }
     Ok(())
 }

@@ -186,7 +186,10 @@ impl<H: Handler> Loop<H> {
         let overdue_at = self.prefetch.overdue_at();
         if overdue_at.is_some_and(|at| at <= Instant::now()) {
             for held in self.prefetch.give_up() {
-                self.give_back(&held, "prefetched, but no slot became free");
+                self.give_back(
+                    &held,
+                    "the worker claimed this job in advance, but had no free slot to run it",
+                );
             }
         }
     }
@@ -264,6 +267,9 @@ impl<H: Handler> Loop<H> {
         };
         self.claim_backoff.reset();
         self.request_id = None;
+        if H::ROTATES_QUEUES {
+            self.settings.queues.rotate_left(1);
+        }
         self.settle(&reports, &answer.reports);
         self.claim_at = now + Duration::from_millis(answer.poll_after_ms);
         if u32::try_from(answer.leases.len()) == Ok(self.asked) {
@@ -306,11 +312,11 @@ impl<H: Handler> Loop<H> {
             matches!(&error, Error::Problem(_) | Error::Settings(_)) && !error.is_transient();
         self.claim_at = now + self.claim_backoff.next(error.retry_after());
         if refused && reports.len() == 0 {
-            tracing::error!(%error, "the server refuses the claim; this worker stops");
+            tracing::error!(%error, "the server rejected the request for jobs; the worker is stopping");
             self.refusal = Some(error);
             return self.begin_drain();
         }
-        tracing::warn!(%error, failures = self.claim_backoff.failures(), "claim failed; trying again");
+        tracing::warn!(%error, failures = self.claim_backoff.failures(), "the request for jobs failed; retrying");
         if reports.len() > 0 && error.retry_after().is_some() {
             self.report_at = self.claim_at;
         }
@@ -331,7 +337,7 @@ impl<H: Handler> Loop<H> {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, reports = reports.len(), "report failed; trying again");
+                tracing::warn!(%error, reports = reports.len(), "could not report job outcomes; retrying");
                 reporting(&self.table, reports.references(), false);
                 let dropped = if error.is_transient() || is_from_elsewhere(&error) {
                     self.report_at = now + self.report_backoff.next(error.retry_after());
@@ -354,7 +360,7 @@ impl<H: Handler> Loop<H> {
                     tracing::warn!(
                         execution = reference.execution_id,
                         reason,
-                        "report came too late"
+                        "a job's outcome was not recorded, because its lease had already ended"
                     );
                 }
                 (ReportStatus::Ok, Some(ExecutionState::Succeeded)) => self.summary.succeeded += 1,
@@ -368,7 +374,10 @@ impl<H: Handler> Loop<H> {
 
     fn give_up(&mut self, dropped: &[punctual_wire::LeaseRef]) {
         for reference in dropped {
-            tracing::error!(execution = reference.execution_id, "report given up");
+            tracing::error!(
+                execution = reference.execution_id,
+                "gave up reporting a job's outcome"
+            );
             self.table.remove(reference);
             self.summary.lost += 1;
         }
@@ -414,7 +423,7 @@ impl<H: Handler> Loop<H> {
             let worker = self.settings.worker_id.clone();
             self.tasks.spawn(async move {
                 if let Err(error) = calls.drain(&worker).await {
-                    tracing::debug!(%error, "the server could not be told of the drain");
+                    tracing::debug!(%error, "could not tell the server that this worker is draining");
                 }
             });
         }
@@ -459,15 +468,15 @@ impl<H: Handler> Loop<H> {
         let worker = self.settings.worker_id.clone();
         match tokio::time::timeout(SIGN_OFF, self.calls.sign_off(&worker)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "could not sign off"),
-            Err(_) => tracing::warn!("could not sign off in time"),
+            Ok(Err(error)) => tracing::warn!(%error, "could not deregister this worker"),
+            Err(_) => tracing::warn!("timed out while deregistering this worker"),
         }
     }
 }
 
 /// Without renewals the worker would lose every long job, so it must not go on.
 fn died(error: &JoinError) -> Error {
-    tracing::error!(%error, "a task of the worker died; the worker stops");
+    tracing::error!(%error, "an internal task of the worker crashed; the worker is stopping");
     Error::Settings(format!(
         "the worker stopped because its renewal or supervision task died: {error}"
     ))

@@ -20,13 +20,13 @@ async fn results_errors_and_payloads_of_another_type_are_reported() {
     let tasks = Tasks::new().register(&COUNT, |_, _| async { Ok("x".parse::<u32>()?) });
     let failed = report_of(tasks).await;
     assert_eq!(failed.retryable, Some(true));
+    let error = failed.error.unwrap();
+    assert!(error.message.unwrap().contains("invalid digit"));
+    let place = concat!(r#"{"stack":"at "#, file!());
     assert!(
-        failed
-            .error
-            .unwrap()
-            .message
-            .unwrap()
-            .contains("invalid digit")
+        error.details.text().starts_with(place),
+        "{:?}",
+        error.details
     );
 
     let tasks = Tasks::new().register(&COUNT, |_, _| async {
@@ -36,4 +36,16 @@ async fn results_errors_and_payloads_of_another_type_are_reported() {
 
     let tasks = Tasks::new().register(&Task::<String>::new(""), |_, _| async { Ok(()) });
     assert_eq!(report_of(tasks).await.retryable, Some(false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_queues_of_tasks_take_turns() {
+    let tasks = Tasks::new()
+        .register(&Task::<()>::new("").queue("a"), |(), _| async { Ok(()) })
+        .register(&Task::<()>::new("x").queue("b"), |(), _| async { Ok(()) });
+    let fake = Fake::with_work(3);
+    until_idle(&fake, tasks.settings(1), tasks).await;
+    let claims = fake.claims().into_iter().take(3);
+    let preferred: Vec<_> = claims.map(|it| it.queues.unwrap().remove(0)).collect();
+    assert_eq!(preferred, ["a", "b", "a"]);
 }

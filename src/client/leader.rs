@@ -1,0 +1,153 @@
+//! Sends job traffic straight to the leader, which saves the hop through a follower.
+//!
+//! Callers: [`Client::exchange`](super::Client). A node that forwards a request names the leader in `X-Leader`. Invariants:
+//! 1. An address that is not among the client's servers receives no token and no job until its `/readyz` has shown the
+//!    same `X-Leader-Id`. Behind a proxy or a tunnel, that address may lead nowhere or to another cluster.
+//! 2. No request waits for that check.
+//! 3. After any sign of trouble, requests return to the client's servers.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use reqwest::Url;
+use tokio::time::Instant;
+
+use super::servers::base_url;
+use super::{Call, Method, Response, ServerList, Transport, TransportError};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two searches for the same leader doubles from the first of these to the second.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// The leader's address, as far as one client and its clones know it.
+pub(super) struct Leader {
+    /// The plain transport, never one that adds a token.
+    transport: Arc<dyn Transport>,
+    servers: Arc<ServerList>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    address: Option<String>,
+    last_search: Option<Search>,
+}
+
+struct Search {
+    hint: Hint,
+    began: Instant,
+    pause: Duration,
+}
+
+/// What a forwarded response says about the leader.
+#[derive(Clone, PartialEq, Eq)]
+struct Hint {
+    address: String,
+    /// Older servers send none.
+    id: Option<String>,
+}
+
+impl Leader {
+    pub(super) fn new(transport: Arc<dyn Transport>, servers: Arc<ServerList>) -> Arc<Self> {
+        Arc::new(Self {
+            transport,
+            servers,
+            state: Mutex::default(),
+        })
+    }
+
+    pub(super) fn address(&self) -> Option<String> {
+        self.state.lock().address.clone()
+    }
+
+    /// Learns from the result of a request to `server`.
+    pub(super) fn observe(
+        self: &Arc<Self>,
+        server: &str,
+        result: &Result<Response, TransportError>,
+    ) {
+        let response = result.as_ref().ok();
+        let hint = response.and_then(|response| {
+            Some(Hint {
+                address: response.header("x-leader")?.to_owned(),
+                id: response.header("x-leader-id").map(str::to_owned),
+            })
+        });
+        let has_failed = response.is_none_or(|it| matches!(it.status, 300..400 | 401 | 502..=504));
+        let mut state = self.state.lock();
+        if has_failed || hint.is_some() {
+            state.address.take_if(|address| *address == server);
+        }
+        let Some(hint) = hint.filter(|_| !has_failed && state.address.is_none()) else {
+            return;
+        };
+        let pause = match state.last_search.as_ref().filter(|last| last.hint == hint) {
+            Some(last) if last.began.elapsed() < last.pause => return,
+            Some(last) => (last.pause * 2).min(PAUSE_MAX),
+            None => PAUSE_MIN,
+        };
+        state.last_search = Some(Search {
+            hint: hint.clone(),
+            began: Instant::now(),
+            pause,
+        });
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "the client runs in its caller's runtime"
+        )]
+        tokio::spawn(Arc::clone(self).search(hint, server.to_owned()));
+    }
+
+    async fn search(self: Arc<Self>, hint: Hint, via: String) {
+        let found = self.find(&hint, &via).await;
+        let mut state = self.state.lock();
+        // Another leader may have been elected meanwhile.
+        let last = state.last_search.as_ref();
+        if last.is_some_and(|last| last.hint == hint) {
+            state.address = found;
+        }
+    }
+
+    async fn find(&self, hint: &Hint, via: &str) -> Option<String> {
+        let listed = self.servers.urls();
+        let advertised = base_url(&hint.address).ok();
+        let Some(id) = hint.id.as_deref() else {
+            return advertised.filter(|address| listed.contains(address));
+        };
+        let advertised =
+            advertised.filter(|address| listed.contains(address) || may_probe(&hint.address, via));
+        // The leader may be listed under another URL than the one that it advertises.
+        let others = listed
+            .iter()
+            .filter(|url| *url != via && Some(*url) != advertised.as_ref());
+        let candidates: Vec<String> = advertised.iter().chain(others).cloned().collect();
+        for candidate in candidates {
+            let probe = Call::new(Method::Get, "/readyz").request(&candidate, PROBE_TIMEOUT);
+            let response = self.transport.send(probe).await;
+            if response.is_ok_and(|response| response.header("x-leader-id") == Some(id)) {
+                return Some(candidate);
+            }
+        }
+        None
+    }
+}
+
+/// Requests must not leave TLS, and a remote node's loopback address is not this machine's.
+fn may_probe(advertised: &str, via: &str) -> bool {
+    let class = |url: &str| {
+        let url = Url::parse(url).ok()?;
+        let host = url.host_str()?.trim_matches(['[', ']']);
+        let is_local = match host.parse::<IpAddr>() {
+            Ok(address) => address.is_loopback() || address.is_unspecified(),
+            Err(_) => host == "localhost",
+        };
+        Some((url.scheme().to_owned(), is_local))
+    };
+    class(advertised).is_some_and(|advertised| Some(advertised) == class(via))
+}
+
+#[cfg(test)]
+mod tests;
