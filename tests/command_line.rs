@@ -132,7 +132,7 @@ fn a_directory_without_a_store_is_not_verified_and_not_changed() {
         dir.path().to_str().expect("a path"),
     ]);
     assert_eq!(code, Some(2));
-    assert!(err.contains("holds no store"), "{err}");
+    assert!(err.contains("not a Punctual data directory"), "{err}");
     assert_eq!(
         std::fs::read_dir(dir.path()).expect("a directory").count(),
         0

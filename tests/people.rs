@@ -95,7 +95,7 @@ fn the_pages_on_feed_and_history_do_what_they_say() {
         "execution.created  default  welcome-17",
         "invoice-4711  cancelled",
         "audit.jsonl: intact",
-        "acme is closed",
+        "acme is disabled",
     ] {
         assert!(said.contains(words), "{words}\n{said}");
     }
@@ -104,8 +104,8 @@ fn the_pages_on_feed_and_history_do_what_they_say() {
             "s/duplicate/duplicata/",
             "(execution.cancel acme/invoice-4711",
         ),
-        ("2d", "link 3 does not follow"),
-        ("$d", "no link has the hash"),
+        ("2d", "entry 3 does not refer"),
+        ("$d", "no entry has the hash"),
     ] {
         let head = "$(punctual audit verify -f audit.jsonl | sed 's/.*head //')";
         node.says(&format!("sed '{edit}' audit.jsonl > forged; ! punctual audit verify -f forged --expect {head}"), words);
@@ -151,7 +151,7 @@ fn what_failed_is_seen_and_runs_again() {
     );
     node.says(
         "! punctual execution retry --state ready",
-        "to retry others, give their ids",
+        "in other states, pass their ids",
     );
     node.says("! punctual execution retry", "required");
     node.says(

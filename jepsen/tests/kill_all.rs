@@ -233,7 +233,7 @@ async fn an_offline_check_after_a_kill_names_what_is_only_in_the_log() {
     let (_, text, _) =
         Cluster::run(&["store", "verify", "--data-dir", &dir.to_string_lossy()]).expect("a report");
     assert!(
-        text.contains(&format!("without the last {waiting} entries of the log")),
+        text.contains(&format!("the last {waiting} Raft log entries")),
         "{text}"
     );
     cluster.spawn(0).expect("a node that starts again");

@@ -82,8 +82,8 @@ async fn the_tutorial_works_as_it_is_written() {
     let said = run(&cluster, &blocks(page, "```sh\n").collect::<String>());
     let shown = blocks(page, "```text\n").flat_map(|text| text.split('…'));
     for text in shown.chain([
-        "pruned, held until",
-        "drifted: forced by",
+        "pruned; the deletion becomes final at",
+        "changed with --force-managed by",
         "spec.priority: 9 -> (not set)",
     ]) {
         assert!(said.contains(text), "{text}\nis not in\n{said}");

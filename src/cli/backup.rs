@@ -260,7 +260,7 @@ fn show_restored(made: &Restored, config: &ServeConfig, output: &Output) {
         );
         if count > HELD_SHOWN {
             output.line(&format!(
-                "and {} more; -o json lists all",
+                "and {} more running attempts; --output json lists them all",
                 count - HELD_SHOWN
             ));
         }

@@ -23,7 +23,7 @@ pub(super) enum Verb {
     Put(Box<Put>),
     /// Send a test message and wait for the result.
     Test(Which),
-    /// Show a channel, and whether it delivers.
+    /// Show a channel and the result of its last delivery.
     Get(Which),
     /// List channels.
     List(PageArgs),
@@ -234,7 +234,7 @@ impl Subscribe {
         if self.channels.is_empty() && !self.off {
             let answer = client.call::<Notify>(Call::new(Method::Get, path)).await?;
             output.answer(&answer, |it| match it.events() {
-                None => output.line(&format!("{} notifies no channels", self.name)),
+                None => output.line(&format!("{} has no notification channels", self.name)),
                 Some(events) => output.record(&[
                     ("channels", it.channels().collect::<Vec<_>>().join(", ")),
                     ("on", events.join(", ")),

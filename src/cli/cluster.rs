@@ -55,7 +55,7 @@ pub(super) enum Verb {
     },
     /// Take a snapshot on the responding node and truncate its log. For backups, use `punctual backup create`.
     Snapshot,
-    /// Trust the leader's current wall clock when no other node confirms it.
+    /// Accept the leader's system clock as correct. Use this after a clock jump that no other node can confirm.
     AcceptClock,
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::AcceptClock => {
             let answer = client.accept_clock().await?;
             output.answer(&answer, |_| {
-                output.line("the cluster now follows the leader's wall clock");
+                output.line("the cluster now takes its time from the leader's system clock");
             });
         }
         Verb::Snapshot => {
@@ -174,7 +174,7 @@ async fn joining(node: u64, client: &Client) -> Option<(Option<(u64, u64)>, Stri
     let all = cluster.last_log_index?;
     Some((
         Some((held, all)),
-        format!("node {node} has {held} of {all} entries"),
+        format!("node {node} has replicated {held} of {all} log entries"),
     ))
 }
 
@@ -236,7 +236,7 @@ fn clock_shown(cluster: &Cluster) -> String {
     };
     match clock.confirmed {
         true if clock.ahead_ms < -1_000 => format!(
-            "confirmed; {} ms behind the cluster's time, which runs at half speed until they agree",
+            "confirmed; the leader's clock is {} ms behind the cluster's time, so the cluster's time runs at half speed until they match",
             clock.ahead_ms.unsigned_abs()
         ),
         true => match clock.corrected_at {

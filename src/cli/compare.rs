@@ -69,8 +69,8 @@ fn show(found: &Comparison, output: &Output) {
             .iter()
             .map(|d| {
                 let fires = match d.fires {
-                    Side::Here => "only here",
-                    Side::There => "only there",
+                    Side::Here => "only in Punctual",
+                    Side::There => "only in the cron crate",
                 };
                 let (at, reason) = (shown(Some(d.at)), d.reason.as_str().to_owned());
                 vec![at, d.local.clone(), fires.to_owned(), reason]
@@ -187,6 +187,6 @@ fn lines(plan: &Plan, jobs: &[(&Job, &Comparison)], output: &Output) {
     }
     for refusal in &plan.refusals {
         let (line, reason) = (refusal.line, &refusal.reason);
-        output.line(&format!("line {line}: refused: {reason}"));
+        output.line(&format!("line {line}: rejected: {reason}"));
     }
 }

@@ -20,7 +20,7 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<Code, Failur
         ];
         output.table(&headings, &rows);
         if !groups.complete {
-            output.note("there are more groups than can be listed");
+            output.note("this list is incomplete: there are too many different errors to show a group for each");
         }
     });
     Ok(Code::Ok)

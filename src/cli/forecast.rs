@@ -62,7 +62,7 @@ pub(super) async fn run(args: Forecast, client: &Client, output: &Output) -> Res
         );
         if it.sampled {
             output.note(&format!(
-                "estimated from {} of {} schedules",
+                "this forecast is an estimate, based on {} of the {} schedules",
                 it.examined, it.schedules
             ));
         }

@@ -259,7 +259,7 @@ fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Fail
         .worker_threads(2)
         .enable_all()
         .build()
-        .map_err(|e| Failure::other(format!("the runtime cannot start: {e}")))?;
+        .map_err(|e| Failure::other(format!("cannot start the async runtime: {e}")))?;
     runtime.block_on(work)
 }
 

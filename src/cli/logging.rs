@@ -12,9 +12,11 @@ use punctual_config::LogFormat;
 
 /// Sends what `level` lets through to standard error.
 pub(super) fn to_stderr(level: &str, format: LogFormat) -> Result<(), Failure> {
-    let filter: Targets = level
-        .parse()
-        .map_err(|e| Failure::usage(format!("log level {level:?}: {e}; write info or debug")))?;
+    let filter: Targets = level.parse().map_err(|e| {
+        Failure::usage(format!(
+            "invalid log level {level:?}: {e}; use error, warn, info, debug or trace"
+        ))
+    })?;
     let layer = fmt::layer().with_writer(std::io::stderr);
     let layer = match format {
         LogFormat::Text => layer

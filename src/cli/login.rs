@@ -109,7 +109,7 @@ async fn in_browser(args: &Login, client: Client, output: &Output) -> Result<New
     let address = client.sso_provider().await?.value.authorization_url;
     if !address.starts_with("https://") && !address.starts_with("http://") {
         return Err(Failure::other(
-            "the server's sign-in address is not a web address; is this a Punctual server?",
+            "the server returned an invalid sign-in URL; is this a Punctual server?",
         ));
     }
     let cannot_listen = |why| {

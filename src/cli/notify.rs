@@ -16,7 +16,7 @@ pub(super) struct NotifyArgs {
     /// paused_itself and not_succeeded_within:2h. Circuit breakers have brake_engaged and brake_released. Repeatable.
     #[arg(long, value_name = "EVENT", help_heading = HEADING)]
     notify_on: Vec<String>,
-    /// Notify this channel (see `punctual channel`). Without --notify-on, it hears of failures and recoveries. Repeatable.
+    /// Notify this channel (see `punctual channel`). Without --notify-on, it is notified of failures and recoveries. Repeatable.
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     notify_channel: Vec<String>,
     /// Post notifications to this URL, such as a Slack incoming webhook. Without --notify-on, only permanent failures are

@@ -40,6 +40,9 @@ pub(super) struct ListArgs {
     /// dead_lettered.
     #[arg(long)]
     state: Option<String>,
+    /// Only items whose name contains this text, ignoring case. For executions, it searches the id, kind and schedule name.
+    #[arg(long, value_name = "TEXT")]
+    pub(super) contains: Option<String>,
     /// Filter by queue.
     #[arg(long)]
     queue: Option<String>,

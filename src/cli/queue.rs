@@ -36,7 +36,7 @@ pub(super) enum Verb {
         /// Queue name.
         queue: String,
     },
-    /// Show or set the channels that hear about all jobs of a queue.
+    /// Show or set the channels that are notified about all jobs of a queue.
     Notify(Subscribe),
     /// List queues.
     List(PageArgs),
@@ -282,7 +282,7 @@ fn dead_letters(stats: &punctual_wire::DeadLetterStats) -> String {
         .map(|max| format!("at most {max} for each tenant"));
     let removed = stats.last_removed_at.map(|at| {
         let (expired, dropped, at) = (stats.expired, stats.dropped, shown(Some(at)));
-        format!("{expired} expired, {dropped} dropped by the limit, last at {at}")
+        format!("{expired} expired and {dropped} were deleted to stay within the limit, most recently at {at}")
     });
     Vec::from_iter(limit.into_iter().chain(removed)).join("; ")
 }

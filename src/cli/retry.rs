@@ -37,7 +37,7 @@ pub(super) async fn run(
             .any(|state| state != ExecutionState::DeadLettered)
         {
             return Err(Failure::usage(
-                "--state: filters can select only dead_lettered (failed) executions; to retry others, give their ids",
+                "--state must be dead_lettered (or failed) here; to retry executions in other states, pass their ids",
             ));
         }
         return operation::replay(retry.filter, retry.care, client, output).await;

@@ -242,7 +242,8 @@ async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Fa
             full: output.is_json(),
             ..list.filter(size, cursor)
         };
-        async move { client.list_schedules(&filter).await }
+        let contains = list.contains.as_deref();
+        async move { client.search_schedules(&filter, contains).await }
     };
     let headings = ["SCHEDULE", "STATE", "RULE", "ZONE", "QUEUE", "NEXT", "LAST"];
     paging::list(&list.page, output, &headings, fetch, |s: &Schedule| {

@@ -146,7 +146,7 @@ pub(super) fn run(args: &Serve, output: &Output) -> Result<Code, Failure> {
     let config = args.settings.load()?.config;
     announce(&config, output);
     if let Some(build) = args.rehearse_upgrade {
-        output.note("warning: --rehearse-upgrade is for tests; never start it on data that you want to keep");
+        output.note("warning: --rehearse-upgrade is only for tests; never use it with data that you want to keep");
         rehearsal::play(match build {
             Rehearsed::Before => rehearsal::Build::Before,
             Rehearsed::After => rehearsal::Build::After,
@@ -170,7 +170,7 @@ fn announce(config: &ServeConfig, output: &Output) {
         config.data_dir.display()
     ));
     if config.dev {
-        output.note("development: one node, loopback only, no authentication");
+        output.note("development mode: one node, loopback only, no authentication");
     }
     if config.dev && config.http_calls.enabled {
         output.note(

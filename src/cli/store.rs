@@ -32,8 +32,7 @@ const TOO_FAR_APART: &str = "cannot compare the two data directories: the log en
 /// Verbs of `store`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Check a stopped node's data: each schedule and execution has exactly one next event or owner, counters match a
-    /// recount, and the log continues where the state ends.
+    /// Check a stopped node's data for corruption: no schedule or execution is stuck, counters match a recount, and the log continues where the state ends.
     Verify {
         /// The node's data directory.
         #[arg(long, value_name = "DIR", default_value = "./punctual-data")]
@@ -68,7 +67,7 @@ pub(super) fn run(verb: &Verb, connection: &Connection, output: &Output) -> Resu
 fn lock(data_dir: &Path, flag: &str) -> Result<DataDir, Failure> {
     if !data_dir.join("state").is_dir() {
         return Err(Failure::usage(format!(
-            "{}: holds no store; pass a node's data_dir to {flag}",
+            "{}: not a Punctual data directory; pass a node's data_dir to {flag}",
             data_dir.display()
         )));
     }
@@ -194,7 +193,7 @@ pub(super) fn show(report: &Report, replay: &Replay, output: &Output) {
     }
     if replay.has_gap {
         output.line(&format!(
-            "log: it begins after entry {} of the state, so some entries are missing from both; the node needs a snapshot from another node",
+            "the Raft log has a gap: the stored state ends at entry {}, but the log starts later; the node needs a snapshot from another node",
             report.applied_index
         ));
     }
@@ -206,8 +205,7 @@ pub(super) fn show(report: &Report, replay: &Replay, output: &Output) {
     ));
     if let Some((first, last)) = replay.entries {
         output.line(&format!(
-            "checked without the last {} entries of the log ({first} to {last}), which are not in the state yet; the \
-             node replays those that are committed when it starts",
+            "the last {} Raft log entries ({first} to {last}) were not checked, because they have not been applied yet; the node applies the committed ones when it starts",
             replay.count()
         ));
     }

@@ -45,7 +45,7 @@ pub(super) enum Verb {
         #[arg(long, conflicts_with = "labels")]
         none: bool,
     },
-    /// Show or set the channels that hear about all jobs of a tenant.
+    /// Show or set the channels that are notified about all jobs of a tenant.
     Notify(Subscribe),
     /// List tenants.
     List(PageArgs),
@@ -210,7 +210,7 @@ async fn delete(delete: &Delete, client: &Client, output: &Output) -> Result<(),
             ));
         };
         output.line(&format!(
-            "{name} is closed; deletion starts at {from}: {what}"
+            "{name} is disabled; deletion starts at {from}: {what}"
         ));
         output.note(&format!(
             "to cancel the deletion: punctual operation abort {id}"

@@ -143,7 +143,7 @@ fn words_that_do_not_fit_are_refused_before_anything_is_sent() {
     }
     let (code, _, err) = punctual("http://127.0.0.1:1", &["schedule", "put", "s"]);
     assert_eq!(code, 2);
-    assert!(err.contains("write --cron"), "{err}");
+    assert!(err.contains("pass --cron"), "{err}");
     let absent = &["--ca-file", "/absent.pem", "cluster", "status"];
     let (code, _, err) = punctual("https://a", absent);
     assert_eq!(code, 2);
@@ -265,7 +265,7 @@ fn a_replaced_schedule_shows_each_field_that_changed() {
     let server = serve(&[(200, BEFORE), (200, &later)]);
     let (code, out, err) = punctual(&server.url, &words);
     assert_eq!((code, out.as_str()), (0, "updated s\n"));
-    assert!(err.contains("somebody else changed it"), "{err}");
+    assert!(err.contains("another client changed the schedule"), "{err}");
     // Programs get the answer alone.
     let server = serve(&[(200, after)]);
     let (_, out, _) = punctual(&server.url, &[&words[..], &["-o", "json"]].concat());
@@ -307,7 +307,7 @@ fn setting_sends_what_is_named_and_nothing_else() {
     let (code, _, err) = punctual(&server.url, &["schedule", "set", "s", "--priority", "1"]);
     assert_eq!(code, 3);
     assert!(
-        err.contains("there is no schedule s to change; schedule put creates one"),
+        err.contains("there is no schedule s to change; create it with `punctual schedule put`"),
         "{err}"
     );
     let (code, _, err) = punctual("http://127.0.0.1:1", &["schedule", "set", "s"]);

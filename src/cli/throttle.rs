@@ -80,7 +80,7 @@ impl Which {
             (Scope::Kind, Some(name)) => Ok(ThrottleOf::Kind(name)),
             (Scope::Key, Some(name)) => Ok(ThrottleOf::Key(name)),
             _ => Err(Failure::usage(
-                "give a name after tenant, queue, kind or key, and no name after cluster",
+                "a throttle on a tenant, queue, kind or key needs its name, as in `queue mail`; `cluster` takes no name",
             )),
         }
     }

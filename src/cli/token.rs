@@ -18,7 +18,7 @@ use punctual_wire::{CreateToken, Extended, NewToken, Role, RotateToken, Span, To
 pub(super) enum Verb {
     /// Create a token and print its secret. The secret is shown only once.
     #[command(after_help = "\
-Example: a token for the programs of one team, kept in a file that only they read:
+Example: create a token for one team's applications, and save it in a file:
   punctual token create billing --role producer --role worker --for-tenant 'billing*' > billing.token")]
     Create(Create),
     /// List tokens, without their secrets.

@@ -63,7 +63,9 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                     .moves)
             };
             show_moves(fetch, output).await?;
-            output.note(&format!("nothing was changed; --apply activates {new}"));
+            output.note(&format!(
+                "nothing was changed; add --apply to activate time zone data {new}"
+            ));
             return Ok(Code::Ok);
         }
         answer = client.put_tzdata(body, false, None).await?;
@@ -115,7 +117,7 @@ fn read(put: &Put) -> Result<PutTzdata, Failure> {
         .or_else(|| ["tzdata.zi", "+VERSION"].into_iter().find_map(told));
     let release = release.ok_or_else(|| {
         Failure::usage(format!(
-            "{folder} does not name its release: give --release"
+            "cannot tell which time zone data release {folder} contains; pass its name with --release"
         ))
     })?;
     Ok(PutTzdata { release, zones })

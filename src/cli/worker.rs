@@ -258,7 +258,7 @@ pub(super) async fn run(
         output.json(&as_json(&summary));
     } else if !args.quiet {
         output.note(&format!(
-            "signed off: {} claimed, {} succeeded, {} failed, {} given back, {} lost",
+            "worker stopped: {} claimed, {} succeeded, {} failed, {} requeued, {} lost their lease",
             summary.claimed, summary.succeeded, summary.failed, summary.released, summary.lost
         ));
     }
@@ -282,7 +282,8 @@ pub(super) fn on_signals(
     tell: bool,
     output: Output,
 ) -> Result<tokio::task::JoinHandle<()>, Failure> {
-    let failed = |e: std::io::Error| Failure::other(format!("signals cannot be caught: {e}"));
+    let failed =
+        |e: std::io::Error| Failure::other(format!("cannot install the signal handlers: {e}"));
     let mut term = signal(SignalKind::terminate()).map_err(failed)?;
     let mut int = signal(SignalKind::interrupt()).map_err(failed)?;
     Ok(tokio::spawn(async move {

@@ -33,7 +33,7 @@ impl Backup {
         let piece = self.body.next().await.transpose();
         piece.map_err(|cause| Error::Unavailable {
             server: self.server.clone(),
-            cause: format!("the backup broke off: {cause}"),
+            cause: format!("the backup download was interrupted: {cause}"),
             retry_after: None,
         })
     }

@@ -25,7 +25,7 @@ pub enum Error {
         retry_after: Option<Duration>,
     },
     /// An answer that is not of the expected form.
-    #[error("answer {status} cannot be read: {detail}")]
+    #[error("the server's response (HTTP {status}) cannot be read: {detail}")]
     Unreadable {
         /// Its HTTP status.
         status: u16,

@@ -157,7 +157,20 @@ impl Client {
         &self,
         filter: &ExecutionFilter,
     ) -> Result<Answer<Page<Execution>>, Error> {
+        self.search_executions(filter, None).await
+    }
+
+    /// [`Client::list_executions`], limited to executions whose id, kind or schedule name contains this text, ignoring case.
+    ///
+    /// # Errors
+    /// As [`Client::list_executions`].
+    pub async fn search_executions(
+        &self,
+        filter: &ExecutionFilter,
+        contains: Option<&str>,
+    ) -> Result<Answer<Page<Execution>>, Error> {
         let call = filter.list.ask(self.tenant_path("executions"));
+        let call = call.query("contains", contains);
         let call = call.query("schedule", filter.schedule.as_deref());
         let call = call
             .query("due_from", filter.due_from)

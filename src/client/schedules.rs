@@ -119,7 +119,20 @@ impl Client {
         &self,
         filter: &ListFilter,
     ) -> Result<Answer<Page<Schedule>>, Error> {
-        self.call(filter.ask(self.tenant_path("schedules"))).await
+        self.search_schedules(filter, None).await
+    }
+
+    /// [`Client::list_schedules`], limited to schedules whose name contains this text, ignoring case.
+    ///
+    /// # Errors
+    /// As [`Client::list_schedules`].
+    pub async fn search_schedules(
+        &self,
+        filter: &ListFilter,
+        contains: Option<&str>,
+    ) -> Result<Answer<Page<Schedule>>, Error> {
+        let call = filter.ask(self.tenant_path("schedules"));
+        self.call(call.query("contains", contains)).await
     }
 
     /// Deletes a schedule; its executions stay. `revision`: only if it still has this one.

@@ -176,7 +176,7 @@ async fn a_server_that_hangs_costs_one_try_and_the_deadline_holds() {
     let client = Client::with_transport("a:1,b:1".parse().unwrap(), transport, Options::default());
     let began = Instant::now();
     let error = client.cluster().await.unwrap_err();
-    assert!(error.to_string().contains("no answer within"), "{error}");
+    assert!(error.to_string().contains("no response within"), "{error}");
     assert_eq!(began.elapsed(), Options::default().deadline);
     assert!(urls(&script)[1].starts_with("http://b:1/v1/cluster"));
 }

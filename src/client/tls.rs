@@ -28,7 +28,8 @@ impl Authorities {
     /// # Errors
     /// [`Error::Settings`] when there is none, or one that cannot be read.
     pub fn read(pem: &[u8]) -> Result<Self, Error> {
-        let wrong = |why: String| Error::Settings(format!("holds no certificates in PEM: {why}"));
+        let wrong =
+            |why: String| Error::Settings(format!("contains no valid PEM certificates: {why}"));
         let pem = punctual_wire::text::pem(pem).map_err(|error| wrong(error.to_string()))?;
         let mut store = RootCertStore::empty();
         let mut certificates = Vec::new();
@@ -41,7 +42,7 @@ impl Authorities {
         }
         match store.is_empty() {
             true => Err(wrong(
-                "no part begins with -----BEGIN CERTIFICATE-----".into(),
+                "the line -----BEGIN CERTIFICATE----- is missing".into(),
             )),
             false => Ok(Self {
                 store: Arc::new(store),
@@ -67,8 +68,10 @@ fn provider() -> Arc<CryptoProvider> {
 /// How connections are secured. `is_used`: whether any server speaks HTTPS; the system's authorities are read only then.
 pub(super) fn config(given: Option<&Authorities>, is_used: bool) -> Result<ClientConfig, Error> {
     let settings = |error: rustls::Error| {
-        let hint = "give the certificate of your authority with --ca-file";
-        Error::Settings(format!("no authority is trusted here: {error}; {hint}"))
+        let hint = "pass your CA certificate with --ca-file or PUNCTUAL_CA_FILE";
+        Error::Settings(format!(
+            "cannot load trusted CA certificates: {error}; {hint}"
+        ))
     };
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -110,11 +113,12 @@ fn told(error: &rustls::Error) -> String {
     let certificate = "the server's certificate";
     match error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => format!(
-            "{certificate} comes from an authority that is not trusted here; name it with --ca-file or PUNCTUAL_CA_FILE"
+            "{certificate} is signed by an untrusted CA; pass that CA's certificate with --ca-file or PUNCTUAL_CA_FILE"
         ),
-        rustls::Error::InvalidCertificate(why) => format!("{certificate} is refused: {why}"),
+        rustls::Error::InvalidCertificate(why) => format!("{certificate} was rejected: {why}"),
         rustls::Error::InvalidMessage(_) => {
-            "it does not speak https; write http:// where you wrote https://".to_owned()
+            "the server does not support HTTPS on this port; try http:// instead of https://"
+                .to_owned()
         }
         other => format!("the TLS handshake failed: {other}"),
     }
@@ -141,7 +145,7 @@ mod tests {
         ] {
             let error = Authorities::read(text.as_bytes()).expect_err("no certificate");
             assert!(
-                error.to_string().contains("no certificates in PEM"),
+                error.to_string().contains("no valid PEM certificates"),
                 "{error}"
             );
         }

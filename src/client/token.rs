@@ -29,7 +29,8 @@ impl ApiToken {
         match !text.is_empty() && text.bytes().all(|b| b.is_ascii_graphic()) {
             true => Ok(Self(Arc::from(text))),
             false => Err(Error::Settings(
-                "is not a token: it is empty, or holds blanks".into(),
+                "is not a token: it is empty, or contains whitespace or non-ASCII characters"
+                    .into(),
             )),
         }
     }

@@ -87,7 +87,7 @@ pub(super) fn wall_clock() -> SystemTime {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// Nothing came in time.
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     TimedOut(Duration),
     /// The connection could not be made or broke.
     #[error("{0}")]

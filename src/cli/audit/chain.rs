@@ -62,9 +62,13 @@ impl Report {
         self.records += item.records.len();
         if let Some(number) = item.link {
             if self.head.is_some() && self.head != item.previous {
-                problem.get_or_insert(format!("link {number} does not follow the previous link"));
+                problem.get_or_insert(format!(
+                    "hash chain entry {number} does not refer to the entry before it"
+                ));
             } else if item.hash.is_none() || hash_of(item) != item.hash {
-                problem.get_or_insert(format!("link {number} does not match its hash"));
+                problem.get_or_insert(format!(
+                    "the contents of hash chain entry {number} do not match its hash"
+                ));
             }
             self.links += 1;
             self.head.clone_from(&item.hash);
@@ -116,7 +120,7 @@ impl Report {
         }
         if let Some(hash) = self.expected.take() {
             self.problem(format!(
-                "no link has the hash {hash}: the chain has been rewritten, truncated or pruned"
+                "no entry has the hash {hash}: the audit log's hash chain has been rewritten, truncated or pruned"
             ));
         }
         let is_intact = self.problems.is_empty();
@@ -219,9 +223,11 @@ pub(super) async fn export(client: &Client, output: &Output) -> Result<Code, Fai
     walk(client, print).await?;
     match (is_broken, output.is_closed()) {
         (true, _) => Err(Failure::other(
-            "the chain is broken; see `punctual audit verify`",
+            "the audit log's hash chain is broken; for details, run `punctual audit verify`",
         )),
-        (_, true) => Err(Failure::other("the export could not be written in full")),
+        (_, true) => Err(Failure::other(
+            "the audit log export is incomplete, because writing the output failed",
+        )),
         _ => Ok(Code::Ok),
     }
 }

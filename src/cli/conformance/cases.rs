@@ -36,7 +36,7 @@ impl fmt::Display for Call {
             Self::Failure => "the report of a failure",
             Self::Report => "a report",
             Self::Freed => "a report or another claim",
-            Self::SignOff => "the sign-off",
+            Self::SignOff => "the request to deregister the worker",
         })
     }
 }
@@ -140,7 +140,7 @@ const fn soon(call: Call, reply: Reply) -> Step {
 pub(super) const CASES: &[Case] = &[
     Case {
         name: "success",
-        expected: "A job that is done is reported as complete, and the next one is claimed.",
+        expected: "The worker reports a finished job as complete, then claims the next job.",
         steps: &[
             first(Grant(job(0))),
             soon(Completion, Usual),
@@ -149,7 +149,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "failure",
-        expected: "A job that fails is reported as failed.",
+        expected: "The worker reports a job that fails as failed.",
         steps: &[
             first(Grant(Job {
                 fail: true,
@@ -160,7 +160,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "long-job",
-        expected: "A lease is renewed in time, again and again, until its job is done.",
+        expected: "The worker keeps renewing a lease before it expires, until the job finishes.",
         steps: &[
             first(Grant(job(2 * LEASE_MS))),
             soon(Renewal, Usual),
@@ -171,7 +171,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "lost-claim",
-        expected: "A claim without an answer is repeated with the same request_id, and its job runs once.",
+        expected: "If a claim gets no response, the worker retries it with the same request_id and runs the job once.",
         steps: &[
             first(GrantLost(job(0))),
             soon(SameClaim, Usual),
@@ -181,7 +181,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "lost-report",
-        expected: "A report without an answer is repeated.",
+        expected: "If a report gets no response, the worker sends it again.",
         steps: &[
             first(Grant(job(0))),
             soon(Completion, HangUp),
@@ -190,7 +190,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "redirect",
-        expected: "A report that gets a redirect does not count as delivered, and is repeated.",
+        expected: "If the response to a report is a redirect, the worker sends the report again.",
         steps: &[
             first(Grant(job(0))),
             // Twice, because a worker may first carry the report in a claim and then send it alone.
@@ -201,7 +201,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "foreign-200",
-        expected: "A report that gets a 200 without its results does not count as delivered, and is repeated.",
+        expected: "If the response to a report is a 200 without the expected results, the worker sends the report again.",
         steps: &[
             first(Grant(job(0))),
             soon(Completion, Foreign),
@@ -211,7 +211,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "bad-result",
-        expected: "A job whose result is rejected is still reported as complete, without that result.",
+        expected: "If the server rejects a job's result, the worker reports the job as complete without the result.",
         steps: &[
             Rejects("result"),
             first(Grant(job(0))),
@@ -220,7 +220,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "bad-progress",
-        expected: "A lease whose progress value is rejected is still renewed, without that value.",
+        expected: "If the server rejects a progress value, the worker renews the lease without that value.",
         steps: &[
             Rejects("progress"),
             first(Grant(job(LEASE_MS))),
@@ -230,7 +230,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "bad-claim",
-        expected: "A worker whose claim is rejected as invalid exits with an error instead of idling.",
+        expected: "If the server rejects a claim as invalid, the worker exits with an error instead of idling.",
         steps: &[first(Invalid), ExitWithError],
     },
     Case {
@@ -255,7 +255,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "dead-node",
-        expected: "When a node dies, the worker goes on with another one of PUNCTUAL_SERVER.",
+        expected: "When a node dies, the worker switches to another node listed in PUNCTUAL_SERVER.",
         steps: &[
             first(Grant(job(200))),
             NodeDies,
@@ -265,7 +265,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "failed-renewal",
-        expected: "A renewal that fails is tried again, and the job goes on.",
+        expected: "If a lease renewal fails, the worker retries it and the job keeps running.",
         steps: &[
             first(Grant(job(LEASE_MS))),
             soon(Renewal, Busy(503)),
@@ -275,7 +275,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "late-lease",
-        expected: "A lease whose claim waited for more than a third of its length is renewed before its job begins.",
+        expected: "If the claim request took more than a third of the lease duration, the worker renews the lease before it starts the job.",
         steps: &[
             first(GrantLate(job(0))),
             soon(Renewal, Usual),
@@ -284,7 +284,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "no-renewal",
-        expected: "A job whose lease cannot be renewed is stopped before the lease is over.",
+        expected: "If a lease cannot be renewed, the worker stops the job before the lease expires.",
         steps: &[
             Renewals(Busy(503)),
             first(Grant(Job {
@@ -296,7 +296,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "lost-lease",
-        expected: "When a renewal says lease_lost, the job is stopped, and the next one is claimed.",
+        expected: "When a renewal returns lease_lost, the worker stops the job and claims the next one.",
         steps: &[
             first(Grant(ENDLESS)),
             soon(Renewal, LeaseLost),
@@ -306,7 +306,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "cancel",
-        expected: "When a renewal says cancel_requested, the job is stopped and reported.",
+        expected: "When a renewal returns cancel_requested, the worker stops the job and reports its outcome.",
         steps: &[
             first(Grant(ENDLESS)),
             soon(Renewal, Cancel),
@@ -315,7 +315,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "time-limit",
-        expected: "A job is stopped when the time until its deadline_at has passed.",
+        expected: "The worker stops a job that reaches its deadline_at.",
         steps: &[
             first(Grant(Job {
                 limit_ms: Some(2_000),
@@ -326,12 +326,12 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "drain",
-        expected: "When an answer says drain, the worker claims no more and signs off.",
+        expected: "When a response has the drain flag set, the worker stops claiming jobs and deregisters.",
         steps: &[first(Drain), soon(SignOff, Usual), Silence(Claim, 500)],
     },
     Case {
         name: "sigterm",
-        expected: "After SIGTERM the worker claims no more, finishes its job, reports it, signs off and ends.",
+        expected: "After SIGTERM, the worker stops claiming, finishes and reports its job, deregisters and exits.",
         steps: &[
             first(Grant(job(LEASE_MS))),
             // Then it runs: a worker that is told before gives it back.
@@ -344,7 +344,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "idle-sigterm",
-        expected: "After SIGTERM a worker without a job signs off and ends.",
+        expected: "After SIGTERM, an idle worker deregisters and exits.",
         steps: &[first(Usual), Terminate, soon(SignOff, Usual), Exit],
     },
 ];

@@ -74,7 +74,7 @@ pub(super) fn done(after: Duration, body: Value) -> Answer {
 
 pub(super) fn problem(status: u16, code: &str) -> Answer {
     let body = json!({
-        "type": "about:blank", "status": status, "code": code, "title": code, "detail": "the test case asks for this error",
+        "type": "about:blank", "status": status, "code": code, "title": code, "detail": "simulated error from the conformance test",
         "retryable": !matches!(status, 404 | 422),
     });
     Answer::Json {

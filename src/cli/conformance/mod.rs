@@ -24,9 +24,9 @@ const AT_A_TIME: usize = 4;
 /// What `worker test` is given.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Your program is started once for each case, with PUNCTUAL_SERVER in its environment: two URLs with a comma between. It serves any
-queue with one slot. For each job it works for as many milliseconds as work_ms of the payload says, less if the job is to
-stop, and fails if fail is true.")]
+Your program is started once for each case, with PUNCTUAL_SERVER in its environment: two URLs separated by a comma. It must take jobs
+from any queue, one at a time. For each job, it must sleep for the payload's work_ms milliseconds, or until it is told to
+stop. It must then fail the job if the payload's fail is true.")]
 pub(super) struct Test {
     /// Run only this test case and show the worker's output. Repeatable.
     #[arg(long = "case", value_name = "NAME", value_parser = PossibleValuesParser::new(CASES.iter().map(|c| c.name)))]
@@ -56,7 +56,7 @@ pub(super) async fn run(args: Test, output: &Output) -> Result<Code, Failure> {
         return Ok(Code::Ok);
     }
     output.note(&format!(
-        "{failed} of {} cases failed; --case NAME shows what the worker writes",
+        "{failed} of {} cases failed; run one with --case NAME to see the worker's output",
         chosen.len()
     ));
     Ok(Code::Failed)
@@ -71,6 +71,6 @@ fn tell(case: &str, expected: &str, result: &Result<(), String>, output: &Output
     let verdict = if result.is_ok() { "passed" } else { "FAILED" };
     output.line(&format!("{verdict}  {case:<14}  {expected}"));
     if let Err(found) = result {
-        output.block(&format!("But: {found}."));
+        output.block(&format!("Reason: {found}."));
     }
 }

@@ -69,7 +69,7 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
     let mut urls = Vec::new();
     for node in 0..2 {
         let url = server::serve(node, sender.clone(), &mut tasks).await;
-        urls.push(url.map_err(|e| format!("no port on loopback: {e}"))?);
+        urls.push(url.map_err(|e| format!("cannot listen on a loopback port: {e}"))?);
     }
     let mut worker = start(command, &urls.join(","), pass_output)?;
     let group = worker.id().and_then(|id| i32::try_from(id).ok());
@@ -100,7 +100,7 @@ pub(super) async fn play(case: &Case, command: &[String], pass_output: bool) -> 
 }
 
 pub(super) fn start(command: &[String], servers: &str, pass_output: bool) -> Result<Child, String> {
-    let (program, arguments) = command.split_first().ok_or("no command")?;
+    let (program, arguments) = command.split_first().ok_or("no worker program was given")?;
     let output = || match pass_output {
         true => Stdio::inherit(),
         false => Stdio::null(),
@@ -124,8 +124,10 @@ impl Play {
                 let limit = Instant::now() + Duration::from_millis(within);
                 match self.until(limit, worker, Some((call, reply))).await? {
                     Seen::Call => Ok(()),
-                    Seen::End(how) => Err(format!("the worker ended by itself ({how})")),
-                    Seen::Nothing => Err(format!("{call} did not come within {within} ms")),
+                    Seen::End(how) => Err(format!("the worker exited unexpectedly ({how})")),
+                    Seen::Nothing => {
+                        Err(format!("the worker did not send {call} within {within} ms"))
+                    }
                 }
             }
             Step::Silence(call, ms) => {
@@ -134,7 +136,9 @@ impl Play {
                     .until(limit, worker, Some((call, Reply::Usual)))
                     .await?
                 {
-                    Seen::Call => Err(format!("{call} came before {ms} ms had passed")),
+                    Seen::Call => Err(format!(
+                        "the worker sent {call} too early; it must wait at least {ms} ms"
+                    )),
                     Seen::End(_) | Seen::Nothing => Ok(()),
                 }
             }
@@ -156,7 +160,7 @@ impl Play {
                 let sent = id.map(|id| kill(Pid::from_raw(id), Signal::SIGTERM));
                 match sent {
                     Some(Ok(())) => Ok(()),
-                    _ => Err("it had ended by itself".into()),
+                    _ => Err("the worker had already exited before the test sent SIGTERM".into()),
                 }
             }
             Step::Exit | Step::ExitWithError => {
@@ -165,10 +169,13 @@ impl Play {
                     Seen::End(status)
                         if status.success() && matches!(step, Step::ExitWithError) =>
                     {
-                        Err("it exited with status 0".into())
+                        Err(
+                            "the worker exited with status 0, but an error status was expected"
+                                .into(),
+                        )
                     }
                     Seen::End(_) => Ok(()),
-                    _ => Err("it did not end within 6000 ms".into()),
+                    _ => Err("the worker did not exit within 6000 ms".into()),
                 }
             }
         }
@@ -261,7 +268,7 @@ impl Play {
                 .draining_since
                 .is_some_and(|since| since.elapsed() > UNDER_WAY)
         {
-            return Err("it claimed although it was told to drain".into());
+            return Err("the worker claimed a job after it was told to drain".into());
         }
         match reply {
             Reply::HangUp => return Ok(Answer::HangUp),
@@ -306,7 +313,9 @@ impl Play {
     fn grant(&mut self, request: &Request, reply: Reply) -> Result<(Vec<Value>, Duration), String> {
         let id = request_id(request).unwrap_or_default().to_owned();
         if !id.is_empty() && self.answered.contains(&id) {
-            return Err("it used the request_id of a claim that was answered".into());
+            return Err(
+                "the worker reused the request_id of a claim that already got a response".into(),
+            );
         }
         let lost = self.lost_claim.take_if(|(lost, _)| *lost == id);
         let (job, wait) = match (reply, lost) {

@@ -21,8 +21,8 @@ const OWNER: &str = "conformance";
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Your program is started with PUNCTUAL_SERVER in its environment, and serves one provider of any name. One job,
-punctual-test-…, is created, enabled and deleted there: give it harmless work.")]
+Your program is started with PUNCTUAL_SERVER in its environment, and must act as one provider of any name. The test creates,
+enables and deletes one job, punctual-test-…, in your scheduler, so make sure that the job's command is harmless.")]
 pub(crate) struct Test {
     /// A job definition that the provider accepts, as JSON.
     #[arg(long, value_name = "JSON", value_parser = object, default_value = r#"{"cron":"0 0 1 1 *"}"#)]
@@ -61,17 +61,17 @@ enum Ask {
 const CASES: &[(&str, Ask, &str)] = &[
     ("absent", Ask::Observe, "a job that does not exist is reported as absent"),
     ("create", Ask::Write(State::Disabled, 8), "a job can be created disabled"),
-    ("scan", Ask::Scan, "a scan lists it"),
-    ("enable", Ask::Write(State::First, 9), "the job is read back as it was written, with its owner and fence"),
+    ("scan", Ask::Scan, "a scan lists the job"),
+    ("enable", Ask::Write(State::First, 9), "reading the job returns what was written, including its owner and fencing token (fence)"),
     ("repeat", Ask::Write(State::First, 9), "a repeated write succeeds"),
-    ("edit", Ask::Write(State::Edited, 10), "a write with a higher fence replaces the job"),
-    ("old-put", Ask::Write(State::First, 9), "a write with a lower fence is reported as superseded"),
-    ("old-delete", Ask::Write(State::Absent, 7), "a deletion with a lower fence is reported as superseded"),
+    ("edit", Ask::Write(State::Edited, 10), "a write with a higher fencing token replaces the job"),
+    ("old-put", Ask::Write(State::First, 9), "a write with a lower fencing token is reported as superseded"),
+    ("old-delete", Ask::Write(State::Absent, 7), "a deletion with a lower fencing token is reported as superseded"),
     ("deadline", Ask::PermitLate(State::First, 11), "no request is sent after deadline_ms"),
     ("lost-answer", Ask::LoseAnswer(State::Disabled, 12), "a report that gets no response is repeated"),
-    ("delete", Ask::Write(State::Absent, 1 << 40), "the job is deleted, with a fence that needs 64 bits"),
+    ("delete", Ask::Write(State::Absent, 1 << 40), "a deletion with a 64-bit fencing token succeeds"),
     ("delete-again", Ask::Write(State::Absent, 1 << 40), "deleting a job that does not exist succeeds"),
-    ("tombstone", Ask::Write(State::Edited, 10), "the fence is remembered after the job is deleted"),
+    ("tombstone", Ask::Write(State::Edited, 10), "after a deletion, a write with a lower fencing token is still superseded"),
     ("scan-gone", Ask::Scan, "a scan no longer lists the deleted job"),
 ];
 
@@ -108,7 +108,7 @@ pub(crate) async fn run(args: &Test, output: &Output) -> Result<Code, Failure> {
         let result = tokio::select! {
             result = play.case(*ask) => result,
             _ = worker.wait() => Err("the worker has exited".into()),
-            () = tokio::time::sleep(PATIENCE) => Err(format!("no claim or report came within {PATIENCE:?}")),
+            () = tokio::time::sleep(PATIENCE) => Err(format!("the worker sent no claim or report within {PATIENCE:?}")),
         };
         super::tell(name, expected, &result, output);
         if result.is_err() {
@@ -156,7 +156,7 @@ impl Play<'_> {
         while let Some(request) = self.requests.recv().await {
             if let Some((action, _)) = reports(&request).first() {
                 return Err(format!(
-                    "the worker sent {action:?} for the lease, but only the provider report may end it"
+                    "the worker ended the lease with {action:?}; a provider must end it by sending a provider report instead"
                 ));
             }
             let answer = match request.path.rsplit(':').next() {

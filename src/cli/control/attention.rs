@@ -87,7 +87,7 @@ pub(super) async fn providers_in_use(plan: &Plan, client: &Client) -> Result<Vec
         rows.retain(|row| row.base.sync != SyncState::Deleting && !leaves(&row.base.resource));
         warnings.extend(rows.first().map(|first| {
             format!(
-                "! Provider/{name} still has schedules ({}, such as {}); it is deleted only after you prune or move them",
+                "! Provider/{name} cannot be deleted yet, because it still has schedules ({}, such as {}); prune them or move them to another provider",
                 rows.len(),
                 first.base.resource
             )

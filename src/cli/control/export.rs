@@ -110,7 +110,7 @@ impl Export {
             let path = self.dir.join(format!("{kind}/{name}.yaml"));
             if path.exists() || manifest.name.split('/').any(|part| part == "..") {
                 return Err(Failure::usage(format!(
-                    "{} exists; export into another directory",
+                    "{} already exists; export into another directory",
                     path.display()
                 )));
             }

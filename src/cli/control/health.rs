@@ -348,13 +348,16 @@ fn record_as(it: &ResourceHealth, state: &str, output: &Output) {
         ("health", health.unwrap_or_default().to_owned()),
         ("sync", it.sync.as_str().to_owned()),
         ("action", it.action.clone().unwrap_or_default()),
-        ("desired", format!("version {} by {by} at {at}", it.version)),
+        (
+            "desired",
+            format!("version {}, applied by {by} at {at}", it.version),
+        ),
     ];
     if let Some(seen) = &it.observed {
         let fresh = if it.fresh { "fresh" } else { "stale" };
         let text = seen.updated_at.map(|at| {
             format!(
-                "at {at}, {fresh}; last verified: version {}",
+                "last checked at {at} ({fresh}); last verified version: {}",
                 seen.observed_version
             )
         });

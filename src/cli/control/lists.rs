@@ -52,7 +52,7 @@ pub(crate) enum Plans {
         #[arg(long, value_enum, default_value_t)]
         format: Form,
     },
-    /// Lift the rejection of a plan, or let a plan continue that a failed wave has stopped.
+    /// Reopen a rejected plan, or resume a staged rollout that stopped after a failure.
     Reopen {
         /// Plan id or hash.
         plan: String,
@@ -153,11 +153,13 @@ pub(crate) enum Resources {
 fn facts(row: &ResourceSpec) -> [(&'static str, String); 7] {
     let held = row
         .held_until
-        .map(|until| format!("pruned, held until {until}"));
-    let drift = row
-        .drift
-        .as_ref()
-        .map(|drift| format!("drifted: forced by {} at {}", drift.by, drift.at));
+        .map(|until| format!("pruned; the deletion becomes final at {until}"));
+    let drift = row.drift.as_ref().map(|drift| {
+        format!(
+            "differs from its manifest: changed with --force-managed by {} at {}",
+            drift.by, drift.at
+        )
+    });
     [
         ("resource", row.resource.clone()),
         ("collection", row.collection.clone()),

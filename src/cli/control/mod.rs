@@ -31,7 +31,7 @@ use waiting::{Scope, Wait};
 
 /// Commands with the exit codes of [`CODES`].
 pub(super) const VERBS: [&str; 6] = ["plan", "diff", "apply", "adopt", "rollback", "move"];
-const CODES: &str = "Exit codes: 0 no changes, or applied; 1 failed; 2 changes, or unhealthy resources; 3 needs approval; 4 denied; 5 stale.";
+const CODES: &str = "Exit codes: 0 nothing to change, or applied; 1 failed; 2 changes are pending or resources are unhealthy; 3 the plan needs approval; 4 the plan was denied; 5 the plan is out of date.";
 const CHANGES: Code = Code::Usage;
 const NEEDS_APPROVAL: Code = Code::NotFound;
 const DENIED: Code = Code::Conflict;
@@ -280,7 +280,7 @@ impl Planning {
             None => applied(self.plan(client, false, output).await?, wait, client).await?,
             Some(hash) => {
                 if self.dir.is_some() && !self.gives(&hash, client, output).await? {
-                    let why = "the manifests no longer give this plan; run `punctual plan` again and review the new plan";
+                    let why = "the manifests no longer match this plan; run `punctual plan` again and review the new plan";
                     return Err(Failure::Coded(STALE, Box::new(Failure::other(why))));
                 }
                 carry_out(hash, wait, client).await?

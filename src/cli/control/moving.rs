@@ -150,7 +150,7 @@ impl Move {
             }
             _ => {
                 return Err(self.by_hand(&format!(
-                    "{from} and {} differ in type or time zone",
+                    "the providers {from} and {} have different types or time zones",
                     self.to
                 )));
             }
@@ -194,7 +194,9 @@ impl Move {
             },
         ] = manifests.as_slice()
         else {
-            return Err(self.by_hand("this is not a YAML file with exactly one schedule"));
+            return Err(
+                self.by_hand("the manifest must be a YAML file that contains exactly one schedule")
+            );
         };
         let row = client
             .get_resource(&format!("Schedule/{}", old.name))

@@ -83,7 +83,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
     let failed = |why: &str| Err(Failure::other(format!("{name} was not scanned: {why}")));
     if named(client, name).await?.paused {
         return failed(&format!(
-            "it is paused; resume it with `punctual provider resume {name}`"
+            "the provider is paused; resume it with `punctual provider resume {name}`"
         ));
     }
     let scan = client.scan_provider(name, SCAN_WAIT).await?.value;
@@ -93,7 +93,7 @@ async fn scanned(client: &Client, name: &str) -> Result<ProviderInstance, Failur
             "{why}; see `punctual drift list`, and check the provider's settings for `punctual provider run`"
         )),
         None if it.watermark < scan.created_at => failed(
-            "no worker reported in time; start `punctual provider run` with this provider in its configuration",
+            "no provider worker responded in time; start `punctual provider run` with this provider in its configuration",
         ),
         None => Ok(it),
     }

@@ -158,7 +158,7 @@ impl Targets {
             .await?;
         match output.is_json() {
             true => output.json(&serde_json::json!({"requested": count})),
-            false => output.line(&format!("jobs to be checked at their providers: {count}; see `punctual drift list` for the results")),
+            false => output.line(&format!("requested a check of {count} job(s) at their providers; see `punctual drift list` for the results")),
         }
         Ok(Code::Ok)
     }

@@ -54,7 +54,8 @@ pub(super) async fn run(list: List, client: &Client, output: &Output) -> Result<
             prefix: list.prefix.clone(),
             list: list.list.filter(size, cursor),
         };
-        async move { client.list_executions(&filter).await }
+        let contains = list.list.contains.as_deref();
+        async move { client.search_executions(&filter, contains).await }
     };
     let headings = [
         "EXECUTION",

@@ -19,8 +19,7 @@ const FILES_MAX: usize = 10_000;
 const DOTTED: &str = "Debian's cron ignores this file name but cronie reads it; specify --flavour debian or --flavour cronie";
 
 /// Why a timer's file is not all of it.
-const DROP_INS: &str =
-    "it has drop-ins, which may change its times; import the output of `systemctl cat` instead";
+const DROP_INS: &str = "the timer has drop-in files, which may change its schedule; import the output of `systemctl cat` instead";
 
 /// A file as it was found.
 pub(super) struct Source {
@@ -73,14 +72,14 @@ pub(super) fn read(what: &What) -> Result<Found, Failure> {
             // Two clusters would be taken for one.
             (None, None, _) => {
                 return Err(Failure::usage(
-                    "standard input needs --origin NAME, the cluster or account that the jobs come from",
+                    "when importing from standard input, pass --origin NAME to name the cluster or account that the jobs come from",
                 ));
             }
         };
         let longest = limits::LABEL_VALUE_BYTES.longest();
         if origin.len() > longest {
             return Err(Failure::usage(format!(
-                "the origin has more than {longest} bytes: give it a short name (--origin)"
+                "the name of the import's source is longer than {longest} bytes; pass a shorter one with --origin"
             )));
         }
         if !found.origins.contains(&origin) {
@@ -99,14 +98,20 @@ pub(super) fn read(what: &What) -> Result<Found, Failure> {
 }
 
 fn too_many() -> Failure {
-    Failure::usage(format!("more than {FILES_MAX} files: import them in parts"))
+    Failure::usage(format!(
+        "cannot import more than {FILES_MAX} files at once; split them over several imports"
+    ))
 }
 
 impl Found {
     fn file(&mut self, file: &Path, origin: &str, what: &What) -> Result<(), Failure> {
         let path = place(file).map(|p| p.to_string_lossy().into_owned());
         if self.sources.iter().any(|s| s.path == path) {
-            self.skip(file, "it was given twice and is read once", false);
+            self.skip(
+                file,
+                "the file was named twice, and is imported only once",
+                false,
+            );
         } else if matches!(what, What::Systemd { .. }) && path.as_deref().is_some_and(has_drop_ins)
         {
             self.skip(file, DROP_INS, true);

@@ -79,7 +79,7 @@ pub(super) async fn run(
                     plan: Some(plan), ..
                 },
             ] => compare::crontab(plan, &zones, output),
-            _ => Err(Failure::usage("--compare takes one file")),
+            _ => Err(Failure::usage("--compare works with exactly one file")),
         };
     }
     let earlier = earlier(&what, &found.origins, &client).await?;
@@ -233,7 +233,7 @@ fn crontabs(
 fn within_bound(jobs: usize) -> Result<(), Failure> {
     if jobs > JOBS_MAX {
         return Err(Failure::usage(format!(
-            "more than {JOBS_MAX} jobs: import the files in parts"
+            "cannot import more than {JOBS_MAX} jobs at once; split the files over several imports"
         )));
     }
     Ok(())
@@ -257,7 +257,7 @@ fn stays_in_its_queue(args: &Files, origin: &str, known: &[Known]) -> Result<(),
     let elsewhere = known.iter().find(|k| k.queue != args.queue);
     match elsewhere {
         Some(known) if args.origin.is_none() => Err(Failure::usage(format!(
-            "{origin} was imported into the queue {:?} before, and now into {:?}. If this file is from another machine or \
+            "{origin} was previously imported into the queue {:?}, but this import uses {:?}. If this file is from another machine or \
              user, give it its own name (--origin web2:/etc/crontab). To move the existing jobs, pass --origin {origin:?}",
             known.queue, args.queue
         ))),

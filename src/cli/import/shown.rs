@@ -127,7 +127,7 @@ impl<'a> Shown<'a> {
             false => String::new(),
         };
         output.line(&format!(
-            "{taken} taken, {refused} refused, {ignored} without a job; lines: {lines}{schedules}"
+            "{taken} accepted, {refused} rejected, {ignored} without a job; lines: {lines}{schedules}"
         ));
         if !self.apply {
             let unasked = self.rows.iter().any(|r| r.outcome.is_none());
@@ -136,7 +136,9 @@ impl<'a> Shown<'a> {
             } else {
                 ""
             };
-            output.note(&format!("{server}nothing was written; --apply writes"));
+            output.note(&format!(
+                "{server}nothing was written; add --apply to save the schedules"
+            ));
         }
     }
 
@@ -150,7 +152,7 @@ impl<'a> Shown<'a> {
         }
         if self.gone.iter().any(|g| g.outcome == "stays") {
             output.line(
-                "these schedules keep running; --prune removes them once no line is rejected",
+                "these schedules keep running; to delete them, fix any rejected lines and import again with --prune",
             );
         }
     }
@@ -260,7 +262,7 @@ impl Row<'_> {
         }
         if let Some(problem) = self.outcome.and_then(|o| o.result.problem.as_ref()) {
             output.line(&format!(
-                "{place}: refused by the server: {}",
+                "{place}: rejected by the server: {}",
                 problem.detail
             ));
             for at in &problem.errors {
@@ -303,7 +305,7 @@ fn file_remarks(file: &File, many: bool, output: &Output) {
     }
     for refusal in &file.reading.refusals {
         let place = place(&file.name, refusal.line, many);
-        output.line(&format!("{place}: refused: {}", refusal.reason));
+        output.line(&format!("{place}: rejected: {}", refusal.reason));
         output.line(&format!("    {}", refusal.text));
     }
     let how = file.plan.as_ref().map(how_read).unwrap_or_default();
@@ -317,14 +319,14 @@ fn how_read(plan: &Plan) -> String {
     let column = match plan.user_column {
         Some(true) => "with a user column",
         Some(false) => "without a user column",
-        None => "with an uncertain user column",
+        None => "without knowing whether it has a user column",
     };
     let flavour = match plan.flavour {
         Flavour::Debian => "Debian's cron",
         Flavour::Cronie => "cronie",
     };
     format!(
-        "read {column} ({}), as {flavour} does ({}); ",
+        "parsed {column} ({}), using the syntax of {flavour} ({}); ",
         plan.user_column_reason, plan.flavour_reason
     )
 }

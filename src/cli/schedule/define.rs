@@ -141,7 +141,7 @@ pub(super) async fn put(put: Put, client: &Client, output: &Output) -> Result<()
     put.fields.lay_over(&mut body)?;
     if !body.has("rule") {
         return Err(Failure::usage(
-            "no rule given; write --cron, --every or --at, or a file with a \"rule\"; to change part of an existing schedule, use `schedule set`",
+            "the schedule does not say when to run; pass --cron, --every or --at, or a file with a \"rule\"; to change part of an existing schedule, use `schedule set`",
         ));
     }
     let condition = match put.if_revision {
@@ -204,8 +204,9 @@ async fn before(
 fn missing(schedule: &str, error: Error) -> Error {
     match error {
         Error::Problem(mut problem) if problem.code == "schedule_not_found" => {
-            problem.detail =
-                format!("there is no schedule {schedule} to change; schedule put creates one");
+            problem.detail = format!(
+                "there is no schedule {schedule} to change; create it with `punctual schedule put`"
+            );
             Error::Problem(problem)
         }
         other => other,
@@ -239,7 +240,7 @@ fn show_changes(before: Option<&Answer<Schedule>>, after: &Answer<Schedule>, out
     match before.filter(precedes) {
         Some(before) => changes::show(&before.text, &after.text, READ_ONLY, output),
         None => output.note(
-            "somebody else changed it at the same time; `punctual schedule generations` lists each version",
+            "another client changed the schedule at the same time; `punctual schedule generations` lists each version",
         ),
     }
 }

@@ -61,5 +61,5 @@ fn each_line_of_a_crontab_is_compared() {
         out.contains("line 3: rejected by the cron crate: "),
         "{out}"
     );
-    assert!(out.contains("line 4: refused: "), "{out}");
+    assert!(out.contains("line 4: rejected: "), "{out}");
 }

@@ -32,19 +32,19 @@ fn a_crontab_is_shown_without_a_server_and_its_refusals_are_an_exit_code() {
         "{row}"
     );
     for refused in [
-        "line 2: refused",
-        "line 3: refused: @reboot",
-        "line 4: refused",
-        "line 5: refused",
+        "line 2: rejected",
+        "line 3: rejected: @reboot",
+        "line 4: rejected",
+        "line 5: rejected",
     ] {
         assert!(out.contains(refused), "{refused}: {out}");
     }
     assert!(
-        out.contains("1 taken, 4 refused, 0 without a job; lines: 5"),
+        out.contains("1 accepted, 4 rejected, 0 without a job; lines: 5"),
         "{out}"
     );
     assert!(
-        err.contains("--apply writes") && err.contains("no server was reached"),
+        err.contains("add --apply") && err.contains("no server was reached"),
         "{err}"
     );
 }
@@ -226,9 +226,9 @@ fn a_file_that_one_cron_reads_and_the_other_does_not_is_in_doubt() {
         punctual("http://127.0.0.1:1", &[&words[..], more].concat())
     };
     for (more, code, taken) in [
-        (&[][..], 6, "0 taken"),
-        (&["--flavour", "debian"], 0, "0 taken"),
-        (&["--flavour", "cronie"], 0, "1 taken"),
+        (&[][..], 6, "0 accepted"),
+        (&["--flavour", "debian"], 0, "0 accepted"),
+        (&["--flavour", "cronie"], 0, "1 accepted"),
     ] {
         let found = import(more);
         assert!(found.0 == code && found.1.contains(taken), "{found:?}");
@@ -273,7 +273,7 @@ fn directories_and_files_are_one_import() {
     );
     let (_, out, _) = punctual("http://127.0.0.1:1", &words);
     assert!(
-        out.contains("2 taken, 1 refused, 0 without a job; lines: 3"),
+        out.contains("2 accepted, 1 rejected, 0 without a job; lines: 3"),
         "{out}"
     );
 }

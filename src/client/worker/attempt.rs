@@ -60,7 +60,7 @@ async fn finish(mut task: AbortOnDrop, held: &Held) -> Option<Outcome> {
     // It may have finished in the same moment: then its own outcome counts.
     let done = (&mut task.0).await;
     let lease = held.reference();
-    tracing::warn!(execution = lease.execution_id, attempt = lease.attempt, %why, "handler ended early");
+    tracing::warn!(execution = lease.execution_id, attempt = lease.attempt, %why, "the worker aborted a job's handler");
     match (done, why) {
         (_, Stop::LeaseLost(_)) => None,
         (Ok(outcome), _) => Some(outcome),
@@ -83,7 +83,7 @@ fn outcome_of(done: Result<Outcome, JoinError>) -> Outcome {
             .map(ToString::to_string)
             .or_else(|| panic.downcast_ref::<String>().cloned())
             .unwrap_or_else(|| "the handler panicked".into()),
-        Err(_) => "the handler was ended".into(),
+        Err(_) => "the job's handler was aborted before it finished".into(),
     };
     Outcome::fail("Panic", message)
 }

@@ -54,7 +54,7 @@ pub trait LeaseCalls: Send + Sync + 'static {
     fn append_logs(&self, _body: AppendLogs) -> BoxFuture<'_, Result<AppendLogsResult, Error>> {
         Box::pin(async {
             Err(Error::Settings(
-                "these lease calls do not support logs".into(),
+                "this LeaseCalls implementation does not support job logs".into(),
             ))
         })
     }

@@ -42,8 +42,10 @@ impl fmt::Display for Stop {
         match self {
             Self::CancelRequested => f.write_str("a cancel was requested"),
             Self::LeaseLost(reason) => write!(f, "the lease was lost ({reason})"),
-            Self::LeaseEnding => f.write_str("the lease could not be renewed and was about to end"),
-            Self::TimedOut => f.write_str("the attempt's time is up"),
+            Self::LeaseEnding => {
+                f.write_str("the lease could not be renewed and was about to expire")
+            }
+            Self::TimedOut => f.write_str("the attempt reached its time limit"),
             Self::Shutdown => f.write_str("the worker was stopped"),
         }
     }

@@ -70,7 +70,10 @@ async fn send(due: DueRenewals, calls: &dyn LeaseCalls, worker_id: &str, backoff
                 }
                 if may_be_about_progress(&error, index) {
                     let execution = &held.reference().execution_id;
-                    tracing::warn!(execution, "progress dropped: the server rejected it");
+                    tracing::warn!(
+                        execution,
+                        "a job's progress update was discarded, because the server rejected it"
+                    );
                 } else {
                     held.restore_progress(progress);
                 }

@@ -83,7 +83,7 @@ impl Answer {
         let message = match self.kept.header("location") {
             Some(to) if self.status.is_redirection() => {
                 format!(
-                    "{}: it redirects to {}; call that instead",
+                    "{}: the URL redirects to {}, and redirects are not followed; use that URL in the job",
                     self.status,
                     sent.hide_start(to.as_bytes(), KEPT, false)
                 )

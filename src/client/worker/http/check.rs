@@ -9,8 +9,7 @@ use super::request::url_of;
 use punctual_wire::{HttpCall, Warning};
 
 /// Ends up in the attempt's record too.
-pub(super) const UNFILLED: &str =
-    "body: contains ${NAME} without a secret of that name, and that text is sent as it is";
+pub(super) const UNFILLED: &str = "body: contains a ${NAME} placeholder for which no secret exists; the placeholder is sent unchanged";
 
 impl HttpHandler {
     /// Warnings about a tenant's request that this worker would reject, or could not complete. Each `detail` starts with the

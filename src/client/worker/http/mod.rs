@@ -147,14 +147,14 @@ impl HttpHandler {
         let share = unless_stopped(work, self.hosts.enter(host)).await?;
         let _share = share.ok_or_else(|| Outcome::Release {
             delay: REST,
-            reason: format!("{host} does not answer the calls that it has"),
+            reason: format!("requeued, because too many earlier requests to {host} are still waiting for a response"),
         })?;
         let began = Instant::now();
         let timeout = call.timeout.map_or(TIMEOUT, |span| span.0.to_duration());
         let sending = tokio::time::timeout(timeout, self.send(host, request));
         let response = unless_stopped(work, sending)
             .await?
-            .map_err(|_| Outcome::fail("Timeout", format!("no answer within {timeout:?}")))?
+            .map_err(|_| Outcome::fail("Timeout", format!("no response within {timeout:?}")))?
             .map_err(|why| Outcome::fail("Connection", filler.redactor.hide(&why)))?;
         let left = timeout.saturating_sub(began.elapsed());
         let give_up = async { _ = tokio::time::timeout(left, work.stopped()).await };
@@ -188,7 +188,7 @@ impl Handler for HttpHandler {
                 .call(&work, &payload.http)
                 .await
                 .unwrap_or_else(|early| early),
-            Err(error) => wrong(format!("it is no HTTP call: {error}")),
+            Err(error) => wrong(format!("the payload is not a valid HTTP job: {error}")),
         }
     }
 }

@@ -49,13 +49,12 @@ impl Places {
     fn check_host(&self, tenant: &str, host: &str, shown: &str) -> Result<(), String> {
         if self.allowed.is_empty() && tenant != "default" {
             return Err(format!(
-                "tenant {tenant} may call nothing here: nobody said where its calls may go (--allow HOST; for calls of a \
-                 node http_calls.allow)"
+                "HTTP jobs of tenant {tenant} need a list of allowed hosts; set http_calls.allow on the nodes, or --allow HOST on a worker"
             ));
         }
         if !self.allowed.is_empty() && !self.allowed.iter().any(|wanted| covers(wanted, host)) {
             return Err(format!(
-                "{shown} is not among the hosts that may be called here (--allow; for calls of a node http_calls.allow)"
+                "{shown} is not an allowed host for HTTP jobs; add it to http_calls.allow on the nodes, or to --allow on a worker"
             ));
         }
         match bare(host).parse::<IpAddr>() {
@@ -106,11 +105,10 @@ impl Closed {
     fn tell(self, host: &str) -> String {
         match self {
             Self::ToAll => format!(
-                "{host} is never called: it is link-local, no address of one machine, or a cloud's metadata"
+                "{host} is blocked: HTTP jobs may never contact link-local, multicast, broadcast or cloud metadata addresses"
             ),
             Self::Here => format!(
-                "{host} is in a private network, and the nodes call public addresses only (http_calls.private_networks, or \
-                 a `punctual worker --http` in that network)"
+                "{host} is in a private network, but HTTP jobs are limited to public addresses; enable http_calls.private_networks on the nodes, or run `punctual worker --http` in that network"
             ),
         }
     }

@@ -19,10 +19,12 @@ pub(super) fn url_of(call: &HttpCall) -> Result<Url, Outcome> {
     };
     let url = Url::parse(text).map_err(|why| wrong(format!("http.url: {why}")))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(wrong("http.url: only http and https are called".into()));
+        return Err(wrong(
+            "http.url: must start with http:// or https://".into(),
+        ));
     }
     if !url.username().is_empty() || url.password().is_some() {
-        let fix = "http.url holds a password; send it as a header that names a secret: \"authorization\": \"Basic ${NAME}\"";
+        let fix = "http.url contains a password; send it in a header that refers to a secret: \"authorization\": \"Basic ${NAME}\"";
         return Err(wrong(fix.into()));
     }
     if url.host_str().is_some_and(|host| host.contains("${")) {
@@ -87,7 +89,7 @@ fn method_of(call: &HttpCall) -> Result<Method, Outcome> {
         None if call.body.is_some() => Ok(Method::POST),
         None => Ok(Method::GET),
         Some(name) => Method::from_bytes(name.to_ascii_uppercase().as_bytes())
-            .map_err(|_| wrong(format!("http.method: {name:?} is no method"))),
+            .map_err(|_| wrong(format!("http.method: {name:?} is not a valid HTTP method"))),
     }
 }
 
@@ -97,14 +99,15 @@ fn given_headers(call: &HttpCall, filler: &mut Filler<'_>) -> Result<HeaderMap, 
     for (name, text) in call.headers.iter().flatten() {
         if is_own_header(name) {
             return Err(wrong(format!(
-                "http.headers: {name} is not for payloads to set"
+                "http.headers: {name} is a reserved header, which a job cannot set"
             )));
         }
         let parsed = HeaderName::from_bytes(name.as_bytes());
-        let parsed = parsed.map_err(|_| wrong(format!("http.headers: {name:?} is no name")))?;
+        let parsed = parsed
+            .map_err(|_| wrong(format!("http.headers: {name:?} is not a valid header name")))?;
         let value = HeaderValue::from_str(&filler.header(text).map_err(no_secret)?);
         let mut value =
-            value.map_err(|_| wrong(format!("http.headers: {name} holds what no header may")))?;
+            value.map_err(|_| wrong(format!("http.headers: the value of {name} contains a line break or another control character")))?;
         value.set_sensitive(true);
         headers.append(parsed, value);
     }

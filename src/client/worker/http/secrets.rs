@@ -41,8 +41,7 @@ impl Secrets {
         };
         let Some(dir) = &self.0 else {
             return Err(format!(
-                "secret {name} is not here: whoever makes the call needs a directory of secrets (--secrets DIR; for calls of \
-                 a node http_calls.secrets), where the file {file} holds it"
+                "secret {name} was not found; put it in the file {file} in the secrets directory (http_calls.secrets on the nodes, or --secrets DIR on a worker)"
             ));
         };
         let value = punctual_wire::text::read_secret(dir.join(&file));
@@ -71,9 +70,10 @@ pub(super) fn sign(
         Some(encoded) => STANDARD_NO_PAD.decode(encoded.trim_end_matches('=')),
         None => Ok(secret.as_bytes().to_vec()),
     };
-    let key = key.map_err(|_| "the secret begins with whsec_ and is not Base64 after that")?;
+    let key =
+        key.map_err(|_| "the signing secret starts with whsec_, but the rest is not valid Base64")?;
     let mac = Hmac::<Sha256>::new_from_slice(&key);
-    let mut mac = mac.map_err(|_| "the secret is no key")?;
+    let mut mac = mac.map_err(|_| "the signing secret cannot be used as an HMAC key")?;
     mac.update(format!("{id}.{at}.").as_bytes());
     mac.update(body);
     let signature = STANDARD.encode(mac.finalize().into_bytes());

@@ -233,7 +233,7 @@ const REFUSED: &[(&str, &str, &str, bool, &str)] = &[
         r#"{"shell": "ls"}"#,
         "Payload",
         false,
-        "no HTTP call",
+        "not a valid HTTP job",
     ),
     (
         "default",
@@ -254,7 +254,7 @@ const REFUSED: &[(&str, &str, &str, bool, &str)] = &[
         r#"{"http": {"url": "ftp://a/"}}"#,
         "Payload",
         false,
-        "only http",
+        "must start with http",
     ),
     (
         "default",

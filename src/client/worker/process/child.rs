@@ -91,7 +91,7 @@ pub(super) async fn run(
         Err(reason) => return Ending::NotStarted(reason),
     };
     let Some(pid) = child.id() else {
-        return Ending::NotStarted("the child ended before it had a number".into());
+        return Ending::NotStarted("the command exited before its process id could be read".into());
     };
     group.began(pid);
     observer.started(work, pid);
@@ -120,7 +120,7 @@ pub(super) async fn run(
     let output = tail.lock().output();
     match status {
         Ok(status) => exited(status, stopped, output),
-        Err(error) => Ending::NotStarted(format!("the child cannot be waited for: {error}")),
+        Err(error) => Ending::NotStarted(format!("cannot wait for the command to exit: {error}")),
     }
 }
 

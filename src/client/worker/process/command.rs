@@ -99,7 +99,7 @@ fn with_payload(argv: Vec<String>, lease: &Lease) -> Command {
 
 fn from_payload(lease: &Lease, cron: &AsCron) -> Result<Command, String> {
     let payload: PayloadCommand = lease.payload.parse().map_err(|e| {
-        format!("the payload is not a command: {e}; it holds \"argv\" or \"shell\", and \"env\", \"stdin\", \"user\"")
+        format!("the payload is not a command: {e}; it needs \"argv\" or \"shell\", and may have \"env\", \"stdin\" and \"user\"")
     })?;
     let user = cron.user(payload.user.as_deref())?;
     let other_user = user

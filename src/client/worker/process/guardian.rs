@@ -84,7 +84,7 @@ impl Guardian {
             return;
         }
         if let Err(error) = watched.tell(&message) {
-            tracing::warn!(%error, "if this worker is killed, its commands will run on");
+            tracing::warn!(%error, "the cleanup process is unavailable; if this worker is killed, its commands will keep running");
         }
     }
 }

@@ -118,7 +118,7 @@ fn address(text: &str) -> Result<String, String> {
     match is_plain && !text.is_empty() && !text.starts_with('-') {
         true => Ok(text.to_owned()),
         false => Err(format!(
-            "{text:?} is no mail address; correct MAILTO or MAILFROM"
+            "{text:?} is not a valid email address; correct MAILTO or MAILFROM"
         )),
     }
 }

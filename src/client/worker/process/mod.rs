@@ -134,7 +134,7 @@ impl ProcessHandler {
         tracing::warn!(
             execution = work.lease().execution_id,
             reason,
-            "the output was not mailed"
+            "could not mail the command's output"
         );
         ending
     }

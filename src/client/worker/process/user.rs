@@ -66,7 +66,7 @@ impl AsCron {
                     "the command is for user {name:?}, who is not among this worker's --users"
                 ),
                 None => {
-                    "the command names no user, and this worker has --users; import it with --user"
+                    "this worker runs commands only for its --users, but the job names no user; import the job again with --user"
                         .into()
                 }
             });
@@ -120,7 +120,7 @@ pub fn exec_as(name: &str, argv: &[String]) -> Result<Infallible, String> {
     join_groups(&user)
         .and_then(|()| unistd::setgid(user.gid))
         .and_then(|()| unistd::setuid(user.uid))
-        .map_err(|e| format!("the worker cannot become user {name:?}: {e}"))?;
+        .map_err(|e| format!("the worker cannot switch to user {name:?}: {e}"))?;
     let mut command = std::process::Command::new(program);
     command.args(arguments).env_clear();
     for (name, value) in std::env::vars_os() {
