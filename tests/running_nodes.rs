@@ -140,7 +140,7 @@ fn a_joined_node_that_lost_its_disk_is_replaced_automatically() {
     let [first, _second, mut third] = three_nodes(SECRET_FILE);
     eventually(|| first.run("queue put mail --max-leased 7"));
     third.wipe_and_restart();
-    third.wait_for_log("this node votes");
+    third.wait_for_log("this node is now a voter");
     eventually(|| {
         let text = third.run("cluster status -o json")?;
         let status: Value = serde_json::from_str(&text).expect("JSON");

@@ -56,13 +56,13 @@ async fn every_disk_is_lost_in_turn_and_no_write_is() {
             let replaced = || async {
                 let (code, ..) =
                     Cluster::run(&["--server", &url, "cluster", "replace", &name]).ok()?;
-                (code == 0 || cluster.log_has(node, "this node votes")).then_some(())
+                (code == 0 || cluster.log_has(node, "this node is now a voter")).then_some(())
             };
             wait::until("the command", WIDE, replaced)
                 .await
                 .expect("replaced");
         }
-        says(&cluster, node, "this node votes").await;
+        says(&cluster, node, "this node is now a voter").await;
     }
     // Two of the new ones are a majority, also after a start.
     cluster.kill(0);
@@ -100,7 +100,7 @@ async fn empty_nodes_found_nothing_while_one_is_away_and_join_when_the_cluster_i
     fs::rename(aside, cluster.data_dir(1)).expect("moved");
     cluster.spawn(1).expect("a process");
     cluster.spawn(2).expect("a process");
-    says(&cluster, 0, "this node votes").await;
+    says(&cluster, 0, "this node is now a voter").await;
     let kept = api
         .retry(Method::GET, &format!("{EXECUTIONS}/first"), None, WIDE)
         .await;

@@ -42,7 +42,7 @@ async fn nodes_with_certificates_replicate_and_keep_out_one_without() {
     cluster.spawn(2).expect("a process");
     let is_told = || async {
         cluster
-            .log_has(0, "refused a peer connection: TLS failed")
+            .log_has(0, "rejected a connection from another node: TLS failed")
             .then_some(())
     };
     wait::until("a refusal", WIDE, is_told)

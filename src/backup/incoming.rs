@@ -130,7 +130,9 @@ impl Incoming {
 
     fn write(&mut self, content: &[u8]) -> Result<(), Fault> {
         let Some(open) = &mut self.open else {
-            return Err(Fault::corrupt("content without a file"));
+            return Err(Fault::corrupt(
+                "the backup stream has data before its first file name",
+            ));
         };
         open.sum.update(content);
         open.len = open.len.saturating_add(width::to_u64(content.len()));

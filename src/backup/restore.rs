@@ -35,8 +35,8 @@ pub enum RestoreError {
     Fault(#[from] Fault),
     /// The clock contradicts the backup.
     #[error(
-        "this machine's clock says {wall}, which does not fit the backup's time, {log_time}. A restore needs the right time \
-         to keep fencing tokens increasing: set the clock"
+        "this machine's clock says {wall}, which is earlier than the backup's time, {log_time}. Correct the clock and \
+         restore again: new fencing tokens are derived from the time, and must be higher than the old ones"
     )]
     Clock {
         /// What time it is here.

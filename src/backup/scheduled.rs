@@ -88,8 +88,8 @@ impl Runner {
                 continue;
             }
             let taken = tokio::time::timeout(self.config.timeout, self.take()).await;
-            let taken =
-                taken.unwrap_or_else(|_| Err("it took longer than backup.timeout".to_owned()));
+            let taken = taken
+                .unwrap_or_else(|_| Err("the backup took longer than backup.timeout".to_owned()));
             match &taken {
                 Ok(name) => tracing::info!(name, "took a scheduled backup"),
                 Err(error) => tracing::error!(error, "the scheduled backup failed"),
@@ -133,8 +133,9 @@ impl Runner {
         let pruned = self
             .on_disk(move || prune(&directory, &manifest, keep))
             .await;
-        pruned
-            .map_err(|why| format!("{name} is good, but old backups cannot be deleted: {why}"))?;
+        pruned.map_err(|why| {
+            format!("the backup {name} succeeded, but old backups cannot be deleted: {why}")
+        })?;
         Ok(name)
     }
 

@@ -199,8 +199,8 @@ impl Compiled {
         if let Kind::Cron(rule) = &self.kind
             && rule.labels.next(0, &NONE).is_none()
         {
-            let why = "never fires between 1970 and 2199: no month of those years has such a day \
-                       (day 30 or 31 of a shorter month, or a date that never falls on the weekday)";
+            let why = "the rule never fires between 1970 and 2199: it names a day that does not exist, such as 30 February, or a \
+             date that never falls on the given weekday";
             return refuse("/cron", why);
         }
         if let Kind::Rrule(rule) = &self.kind
@@ -219,7 +219,7 @@ impl Compiled {
             return refuse(pointer, why);
         }
         if self.excluded.is_empty() {
-            let why = "every occurrence falls into a clock change and dst_gap is skip";
+            let why = "the rule never fires: daylight saving changes skip all of its times, and dst_gap is skip";
             return refuse("/dst_gap", why);
         }
         refuse(

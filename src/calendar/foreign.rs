@@ -33,13 +33,13 @@ macro_rules! notations {
 
 notations! {
     /// `@reboot`.
-    Reboot: "@reboot is not a time", "start such work from the machine's own init system";
+    Reboot: "@reboot is not a time that can be scheduled", "start the job from the machine's init system, such as systemd";
     /// `@every 10m`.
     EveryAlias: "@every is an interval, not a cron expression", "write \"every\": \"10m\" in the rule";
     /// `rate(5 minutes)`.
     Rate: "rate(…) is an interval, not a cron expression", "write \"every\": \"5m\" in the rule";
     /// `0~30`.
-    RandomRange: "a range with ~ draws a random value",
+    RandomRange: "a range with ~ (a random value) is not supported",
         "write H(0-30), which picks one stable value from the schedule's id";
     /// `Mon *-*-* 09:00`, `hourly`.
     OnCalendar: "this is a systemd OnCalendar expression",

@@ -79,8 +79,8 @@ impl Compiled {
         let is_bound = self.from != i64::MIN && self.from > grid.anchor && first != start;
         let anchor = Timestamp::from_millis(grid.anchor);
         let detail = format!(
-            "times are counted from {anchor}, and start_at only cuts off earlier ones, so the first is {first}; to begin at \
-             start_at, give it as the anchor too"
+            "the first run is at {first}, not at start_at, because the interval is counted from the anchor, {anchor}; to \
+             run first at start_at, set the anchor to the same time"
         );
         is_bound.then(|| warning("interval_phase", detail))
     }
@@ -106,7 +106,7 @@ impl Compiled {
             let day = Wall(label);
             if s.first_label() < s.seen_until {
                 let detail = format!(
-                    "{day} happens twice in {}: see dst_overlap",
+                    "{day} occurs twice in {} because of a clock change; dst_overlap chooses when the rule fires",
                     self.zone.name()
                 );
                 return Some(warning("clock_change", detail));
@@ -142,14 +142,14 @@ fn days(rule: &CronRule, e: &Expr, out: &mut Vec<Warning>) {
     if e.restricts_both_day_fields() && rule.day_match.is_none() {
         if e.day_rule(None) == DayRule::Either {
             let detail = format!(
-                "both day fields are set, so a day that matches either fires (day of month {dom}, \
-                 day of week {dow}); set day_match to and for days that match both"
+                "both day fields are set, so the rule fires on days that match either (day of month {dom}, day of week \
+                 {dow}); to fire only on days that match both, set day_match to \"and\""
             );
             out.push(warning("day_rule_or", detail));
         } else {
             let detail = format!(
-                "a day field starts with *, so a day must match both (day of month {dom}, day of \
-                 week {dow}); set day_match to or for days that match either"
+                "a day field starts with *, so a day must match both (day of month {dom}, day of week {dow}); to fire on \
+                 days that match either, set day_match to \"or\""
             );
             out.push(warning("day_rule_and", detail));
         }
@@ -168,7 +168,7 @@ fn days(rule: &CronRule, e: &Expr, out: &mut Vec<Warning>) {
         .count();
     if plain && !e.day_of_month.starts_with_star && last >= 29 && lacking > 0 {
         let detail = format!(
-            "months without a day {last} are skipped, not cut short; write L for the last day"
+            "the rule does not fire on day {last} in months that are shorter; to fire on the last day of every month, write L"
         );
         out.push(warning("short_months", detail));
     }
@@ -186,7 +186,7 @@ fn numbers(e: &Expr, out: &mut Vec<Warning>) {
     if every_second && !e.minute.is_bare {
         out.push(warning(
             "every_second",
-            "the first field is the second, so * there fires sixty times in each matching minute; write 0 to fire once",
+            "the first field is seconds, so * there fires sixty times in each matching minute; write 0 to fire once",
         ));
     }
 }
@@ -216,8 +216,8 @@ fn steps(e: &Expr, out: &mut Vec<Warning>) {
         if kind.size() % step != 0 {
             let (name, size) = (kind.name(), kind.size());
             let detail = format!(
-                "*/{step} starts again at {name} 0, so the last gap of each round is shorter \
-                 ({size} is not a multiple of {step}); use an interval (every) for an even distance"
+                "*/{step} starts again at {name} 0, so the interval before that restart is shorter ({size} is not a \
+                 multiple of {step}); for equal intervals, use an `every` rule instead"
             );
             out.push(warning("uneven_step", detail));
         }

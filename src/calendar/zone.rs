@@ -218,7 +218,7 @@ fn offsets(tz: &jiff::tz::TimeZone) -> Result<(i64, Vec<(i64, i64)>), Unreadable
         let (since, last) = changes.last().copied().unwrap_or((TABLE_FROM, first));
         if count >= SPANS_MAX || at < since {
             return Err(Unreadable(format!(
-                "clock changes out of order, or more than {SPANS_MAX}"
+                "the time zone's clock changes are out of order, or there are more than {SPANS_MAX}"
             )));
         }
         // Changes of name only do not matter to a clock.

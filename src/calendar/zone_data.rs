@@ -138,11 +138,13 @@ impl ZoneData {
                 .collect();
             let detail = match self.suggest(name) {
                 Some(s) => {
-                    format!("\"{shown}\" is not a zone of release {release}: did you mean {s}?")
+                    format!(
+                        "\"{shown}\" is not a time zone in the IANA database {release}: did you mean {s}?"
+                    )
                 }
                 None => format!(
-                    "\"{shown}\" is not a zone of release {release}: \
-                     write an IANA name such as Europe/Berlin"
+                    "\"{shown}\" is not a time zone in the IANA database {release}: write an IANA name such as \
+                     Europe/Berlin"
                 ),
             };
             return Err(RuleError::new(pointer, Code::UnknownZone, detail));

@@ -27,7 +27,7 @@ fn parse(text: &str) -> Result<Schedule, String> {
         let message = error.to_string();
         let last = message.lines().last().unwrap_or_default();
         match last.find('^') {
-            Some(at) if last.trim() == "^" => format!("{text}: wrong at character {}", at + 1),
+            Some(at) if last.trim() == "^" => format!("{text}: invalid at character {}", at + 1),
             _ => format!("{text}: {last}"),
         }
     })

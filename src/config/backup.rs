@@ -56,7 +56,7 @@ impl BackupConfig {
         match (&self.schedule, &self.directory) {
             (Some(_), None) => add(
                 "backup.directory",
-                "is missing; backups are verified there, also when a command uploads them",
+                "is missing; set it even if backup.command uploads the backups, because they are first verified in this directory",
             ),
             (None, _) if *self != Self::default() => add(
                 "backup.schedule",

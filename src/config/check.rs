@@ -45,13 +45,13 @@ impl ServeConfig {
         if self.dev && !self.peers.is_empty() {
             found.push(Problem::of_key(
                 "dev",
-                "development runs one node; remove [[peers]] or dev",
+                "development mode runs a single node; remove either [[peers]] or dev",
             ));
         }
         if self.dev && !self.listen.ip().is_loopback() {
             found.push(Problem::of_key(
                 "listen",
-                "development listens on loopback only; write \"127.0.0.1:7070\" or leave --dev out",
+                "in development mode, the node listens only on loopback; write \"127.0.0.1:7070\", or start it without --dev",
             ));
         }
     }
@@ -68,7 +68,8 @@ impl ServeConfig {
         }
         let url = self.own_api_url();
         if self.tls.certificate_file.is_some() && url.starts_with("http://") {
-            let what = format!("{url}: with [tls] this node speaks https; write https://");
+            let what =
+                format!("{url}: [tls] is set, so this node accepts only HTTPS; write https://");
             found.push(Problem::of_key("api_url", what));
         }
     }
@@ -85,8 +86,7 @@ impl ServeConfig {
     fn check_peer_port(&self, found: &mut Vec<Problem>) {
         let secrets = &self.peer_secrets;
         if PeerSecrets::read(EXAMPLE_SECRET).is_ok_and(|example| example == *secrets) {
-            let what =
-                "is the example that everybody knows; make your own with: openssl rand -hex 32";
+            let what = "is the publicly known example secret; generate your own with: openssl rand -hex 32";
             found.push(Problem::of_key("peer_secret", what));
         }
         let files = self.peer_tls_files();
@@ -113,10 +113,10 @@ impl ServeConfig {
         });
         if let Some((key, address)) = open {
             let what = format!(
-                "{address} is reachable from other machines, and the nodes have no secret by which they know \
-                 each other; make one with `openssl rand -hex 32 > peer-secret`, copy it to every node, \
-                 and write peer_secret_file = \"peer-secret\". Or set [peer_tls]. Or say peer_port_unprotected = true if only \
-                 the nodes can reach that network"
+                "{address} is reachable from other machines, and the nodes have no shared secret to authenticate each \
+                 other; generate one with `openssl rand -hex 32 > peer-secret`, copy it to every node, and write \
+                 peer_secret_file = \"peer-secret\". Alternatively, set [peer_tls], or set peer_port_unprotected = true \
+                 if only the nodes can reach that network"
             );
             found.push(Problem::of_key(key, what));
         }
@@ -126,7 +126,7 @@ impl ServeConfig {
         if self.join && self.peer_listen.is_none() {
             found.push(Problem::of_key(
                 "join",
-                "a node that joins needs peer_listen, where the cluster reaches it",
+                "a node that joins a cluster needs peer_listen, the address on which it listens for the other nodes",
             ));
         }
         if self.peers.is_empty() {
@@ -135,27 +135,27 @@ impl ServeConfig {
         if self.peer_listen.is_none() {
             found.push(Problem::of_key(
                 "peer_listen",
-                "is missing; with [[peers]] a node must say where it listens for the others",
+                "is missing; with [[peers]], set it to the address on which this node listens for the other nodes",
             ));
         }
         if self.accept_data_loss && self.peers.len() > 1 {
             found.push(Problem::of_key(
                 "--accept-data-loss",
-                "is for a node that is alone; in a cluster remove this node, empty its data_dir \
-                 and add it again under a new node_id",
+                "is only for a single node; in a cluster, remove this node, empty its data_dir and add it again under a \
+                 new node_id",
             ));
         }
         let listed = self.peers.iter().any(|p| p.id == self.node_id);
         if !listed && self.join {
             found.push(Problem::of_key(
                 "peers",
-                "are the nodes that found a cluster; a node that joins learns the others: take [[peers]] out",
+                "cannot be combined with join; remove [[peers]], because a joining node learns the other nodes from the cluster",
             ));
         } else if !listed {
             found.push(Problem::of_key(
                 "node_id",
                 format!(
-                    "{} is not among [[peers]]; list every node, this one too",
+                    "{} is not among [[peers]]; list every node, including this one",
                     self.node_id
                 ),
             ));
@@ -168,7 +168,7 @@ impl ServeConfig {
         let mut places = BTreeSet::new();
         for peer in &self.peers {
             if !ids.insert(peer.id) {
-                let what = format!("id {} appears twice; give every node its own", peer.id);
+                let what = format!("id {} appears twice; give every node its own id", peer.id);
                 found.push(Problem::of_key("peers.id", what));
             }
             for (key, place) in [
@@ -176,7 +176,7 @@ impl ServeConfig {
                 ("peers.api_url", &peer.api_url),
             ] {
                 if !places.insert(place.as_str()) {
-                    let what = format!("{place} appears twice; give every node its own");
+                    let what = format!("{place} appears twice; give every node its own address");
                     found.push(Problem::of_key(key, what));
                 }
             }
@@ -194,13 +194,13 @@ impl ServeConfig {
         if raft.election_max <= raft.election_min {
             found.push(Problem::of_key(
                 "raft.election_max",
-                "must be above raft.election_min, else two nodes keep standing at the same moment",
+                "must be above raft.election_min, or nodes keep starting elections at the same moment",
             ));
         }
         if raft.heartbeat.saturating_mul(2) >= raft.election_min {
             found.push(Problem::of_key(
                 "raft.heartbeat",
-                "must be below half of raft.election_min, else one lost packet ends a leader",
+                "must be below half of raft.election_min, or a single lost heartbeat causes an election",
             ));
         }
     }

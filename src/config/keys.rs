@@ -120,7 +120,7 @@ const TOP: &[Key] = &[
             "max_clock_skew",
             &[
                 "The largest allowed difference between the nodes' clocks. A leader whose clock differs",
-                "from the majority by more than this hands over.",
+                "from the majority by more than this hands leadership to another node.",
             ],
         )
     },
@@ -245,7 +245,7 @@ const TOP: &[Key] = &[
     },
     Key {
         example: "\"127.0.0.1:7170\"",
-        range: "address:port, required with [[peers]]; beyond loopback only with peer_secret",
+        range: "address:port, required with [[peers]]; an address other than loopback needs a peer secret or [peer_tls]",
         set: |c, v| address(v).map(|a| c.peer_listen = Some(a)),
         get: |c| c.peer_listen.and_then(quoted),
         ..key(
@@ -255,7 +255,7 @@ const TOP: &[Key] = &[
     },
     Key {
         example: "\"this-is-no-secret-make-your-own-one\"",
-        range: "32 to 256 letters without spaces; or two such with a space between",
+        range: "32 to 256 characters without spaces; or two secrets separated by a space",
         scope: Scope::Cluster,
         set: |c, v| secrets(v).map(|s| c.peer_secrets = s),
         ..key(
@@ -371,13 +371,13 @@ pub const PEER_KEYS: &[PeerKey] = &[
     },
     PeerKey {
         name: "peer_addr",
-        doc: "host:port of its peer_listen, as the other nodes reach it.",
+        doc: "The host:port at which the other nodes reach this node's peer_listen.",
         example: "\"127.0.0.1:7171\"",
         set: |p, v| host_port(v).map(|t| p.peer_addr = t),
     },
     PeerKey {
         name: "api_url",
-        doc: "URL of its API, as clients and the other nodes reach it.",
+        doc: "The URL at which clients and the other nodes reach this node's API.",
         example: "\"http://127.0.0.1:7071\"",
         set: |p, v| url(v).map(|t| p.api_url = t),
     },

@@ -434,7 +434,7 @@ impl ServeConfig {
             return Vec::new();
         };
         let read = match self.peer_secrets.are_set() {
-            true => Err("and peer_secret are both there; keep one of them".to_owned()),
+            true => Err("and peer_secret are both set; keep one of them".to_owned()),
             false => read_peer_secret(path),
         };
         match read {

@@ -235,7 +235,7 @@ impl Reader<'_> {
             self.wrong(
                 at,
                 "peers",
-                format!("this node has no `{}`; add it", key.name),
+                format!("this [[peers]] entry has no `{}`; add it", key.name),
             );
         }
         self.config.peers.push(peer);

@@ -115,7 +115,7 @@ fn mistakes_name_line_column_key_and_fix() {
         [
             ":1:11: node_id: 0 is out of range (allowed: 1 to 1,000,000)",
             ":2:1: listn: unknown key; did you mean `listen`?",
-            ":6:10: log.format: \"xml\" is not a format (allowed: \"text\", \"json\")",
+            ":6:10: log.format: \"xml\" is not a valid log format (allowed: \"text\", \"json\")",
         ]
     );
 }
@@ -147,7 +147,7 @@ fn a_peer_must_be_complete_and_known() {
     assert_eq!(
         found,
         [
-            ":2:1: peers: this node has no `api_url`; add it",
+            ":2:1: peers: this [[peers]] entry has no `api_url`; add it",
             ":4:13: peers.peer_addr: \"nowhere\" is not host:port; write \"10.0.0.1:7170\"",
             ":5:1: peers.url: unknown key; [[peers]] has id, peer_addr, api_url",
         ]
@@ -168,7 +168,7 @@ fn contradictions_between_keys_are_found() {
         ),
         (
             "dev = true\nlisten = \"10.0.0.1:7070\"",
-            "listen: development listens on loopback only",
+            "listen: in development mode, the node listens only on loopback",
         ),
         (
             "raft.heartbeat = \"200ms\"",
@@ -191,10 +191,13 @@ fn contradictions_between_keys_are_found() {
             "api_url: http://a:1: with [tls]",
         ),
         ("log.level = \"loud=very\"", "log.level: "),
-        ("join = true", "join: a node that joins needs peer_listen"),
+        (
+            "join = true",
+            "join: a node that joins a cluster needs peer_listen",
+        ),
         (
             &format!("join = true\npeer_listen = \"127.0.0.1:7170\"\n{two}"),
-            "peers: are the nodes that found a cluster",
+            "peers: cannot be combined with join",
         ),
         (two, "peer_listen: is missing"),
         (two, "node_id: 1 is not among [[peers]]"),

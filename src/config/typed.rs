@@ -59,7 +59,7 @@ pub(super) fn size_of(bytes: u64) -> Option<String> {
 pub(super) fn text(v: &DeValue<'_>) -> Result<String, String> {
     let t = v
         .as_str()
-        .ok_or_else(|| format!("is {}; write a text in quotes", v.type_str()))?;
+        .ok_or_else(|| format!("is {}; write a string in quotes", v.type_str()))?;
     if t.is_empty() {
         return Err("is empty".into());
     }
@@ -186,7 +186,7 @@ pub(super) fn clock(v: &DeValue<'_>) -> Result<ClockMode, String> {
     match text(v)?.as_str() {
         "system" => Ok(ClockMode::System),
         "manual" => Ok(ClockMode::Manual),
-        other => Err(format!("{other:?} is not a clock")),
+        other => Err(format!("{other:?} is not a valid clock")),
     }
 }
 
@@ -194,6 +194,6 @@ pub(super) fn log_format(v: &DeValue<'_>) -> Result<LogFormat, String> {
     match text(v)?.as_str() {
         "text" => Ok(LogFormat::Text),
         "json" => Ok(LogFormat::Json),
-        other => Err(format!("{other:?} is not a format")),
+        other => Err(format!("{other:?} is not a valid log format")),
     }
 }

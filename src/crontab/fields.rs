@@ -88,7 +88,7 @@ pub(super) fn split(
         let (first, _) = split_word(rest);
         if first.starts_with(|c: char| c.is_ascii_digit() || c == '*') && looks_like_field(first) {
             return Err(format!(
-                "{first:?} stands where the command should: write @{word} or the time fields, not both"
+                "{first:?} is where the command should be: write @{word} or the time fields, not both"
             ));
         }
         let time = Time {
@@ -163,7 +163,7 @@ fn alias(word: &str, rest: &str) -> Result<String, String> {
         "reboot" => "@reboot runs when a machine starts, which is not a time that can be scheduled; leave it to the machine's init system"
             .into(),
         known if ALIASES.contains(&known) => {
-            format!("cron knows @{known} in lower case only and refuses @{word}; write @{known}")
+            format!("cron accepts @{known} only in lower case, and rejects @{word}; write @{known}")
         }
         "every_minute" => "@every_minute works only in FreeBSD's cron; write * * * * *".into(),
         "every_second" => {

@@ -89,7 +89,7 @@ pub(super) fn refuse_anacron(text: &str) -> String {
         "@yearly" | "@annually" | "365" => "1 1 *",
         _ => {
             return format!(
-                "{intro}; put a schedule with \"every\": \"{}d\"",
+                "{intro}; create a schedule with \"every\": \"{}d\"",
                 line.period
             );
         }

@@ -183,7 +183,7 @@ impl<'a> Reader<'a> {
         let is_debian = self.plan.flavour == Flavour::Debian;
         if value.is_empty() && !quoted && is_debian {
             return Err(format!(
-                "Debian's cron refuses a setting without a value; write {name}=\"\""
+                "Debian's cron rejects a setting without a value; write {name}=\"\""
             ));
         }
         let value = if is_debian { as_debian(value) } else { value };
@@ -212,7 +212,7 @@ impl<'a> Reader<'a> {
                         "{value:?} is not a number of minutes from 0 to {RANDOM_DELAY_MAX}"
                     ));
                 }
-                self.note("RANDOM_DELAY= became the jitter of the rules below it");
+                self.note("RANDOM_DELAY= is imported as the jitter of the jobs below it");
             }
             _ => {}
         }
@@ -244,7 +244,7 @@ impl<'a> Reader<'a> {
 
     fn job(&mut self, line: usize, quiet: bool, text: &str) -> Result<Job, String> {
         if quiet && self.plan.flavour == Flavour::Debian {
-            return Err("begins with '-', which Debian's cron refuses; remove it".into());
+            return Err("begins with '-', which Debian's cron rejects; remove it".into());
         }
         let (time, rest) = fields::split(text, self.options.dialect, self.plan.flavour)?;
         let time_zone = self.zone();
@@ -374,7 +374,7 @@ fn note_command(job: &mut Job) {
              sign"
                 .into()
         } else {
-            "the command ends at the first %, what follows is its input; write \\% for a percent sign".into()
+            "cron ends the command at the first %, and passes the rest as standard input; write \\% for a percent sign".into()
         });
     }
 }

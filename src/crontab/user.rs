@@ -260,7 +260,7 @@ pub(super) fn column<'a>(
         })
         .collect();
     if found.is_empty() {
-        return (Some(false), "no line has a command to look at");
+        return (Some(false), "no line has a command to judge by");
     }
     if found.contains(&First::Program) {
         return (
@@ -269,11 +269,11 @@ pub(super) fn column<'a>(
         );
     }
     if found.contains(&First::User) {
-        return (Some(true), "a user stands before the commands");
+        return (Some(true), "a user name comes before the commands");
     }
     // Templates name the column in files that have none, so the commands must look like some too.
     match comments.filter_map(heading).last() {
-        Some(true) if have_commands => (Some(true), "a comment names the column"),
+        Some(true) if have_commands => (Some(true), "a comment names the user column"),
         Some(false) => (Some(false), "a comment says so"),
         _ => (
             None,

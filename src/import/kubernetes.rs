@@ -86,7 +86,7 @@ fn cron_job(node: &Node, zone: &str, draft: &mut Draft) -> Result<(), Objection>
     };
     let own_zone = spec.get("timeZone").map(Node::text).transpose()?;
     if own_zone.is_none() {
-        entry.notes.push(format!("has no timeZone and is read in {zone}; --time-zone names the zone of kube-controller-manager"));
+        entry.notes.push(format!("has no timeZone and is read in {zone}; if kube-controller-manager runs in another zone, pass it with --time-zone"));
     }
     let rule = rule(expression.text()?, own_zone.unwrap_or(zone))
         .map_err(|why| expression.objection(&why));
@@ -276,7 +276,7 @@ fn values(text: &str, bounds: Bounds, names: &[&str]) -> Result<String, String> 
     };
     let mut all = Values::new();
     for text in text.split(',') {
-        all.extend(item(text).ok_or_else(|| format!("has {text:?}, which Kubernetes refuses; write values, ranges or steps within {min}-{max}"))?);
+        all.extend(item(text).ok_or_else(|| format!("has {text:?}, which Kubernetes rejects; write values, ranges or steps within {min}-{max}"))?);
     }
     Ok(field::write(&all, Some(bounds)))
 }

@@ -125,7 +125,7 @@ impl Timer<'_> {
                     Ok(())
                 }
                 _ => Err(format!(
-                    "{text} is no section of a timer; import the .timer file, its service stays with systemd"
+                    "{text} is not a section of a timer; import only the .timer file, because its service stays with systemd"
                 )),
             };
         }
@@ -158,7 +158,9 @@ impl Timer<'_> {
             "Unit" if OF_THE_UNIT.contains(&key) => {
                 self.draft.leave_out(
                     lines,
-                    format!("{key}= is about the timer unit itself; the service keeps its own"),
+                    format!(
+                        "{key}= applies only to the timer unit, and does not affect the service"
+                    ),
                 );
             }
             "Unit"
@@ -181,7 +183,7 @@ impl Timer<'_> {
                 ]
                 .contains(&key) =>
             {
-                self.draft.leave_out(lines, format!("{key}= is about enabling the timer; a schedule is active until it is paused"));
+                self.draft.leave_out(lines, format!("{key}= only controls how systemd enables the timer; a schedule is active until it is paused"));
             }
             "Unit" | "Install" => {
                 return Err(format!(
@@ -279,7 +281,7 @@ impl Timer<'_> {
         }
         if name.ends_with('@') {
             return Err(format!(
-                "is a template; import each instance by its link or by a copy, {name}INSTANCE.timer"
+                "is a template; import each instance from a link or a copy named {name}INSTANCE.timer"
             ));
         }
         let instance = name.split_once('@').map_or("", |(_, instance)| instance);

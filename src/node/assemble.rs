@@ -197,7 +197,7 @@ async fn hand_over(node: &dyn Consensus) {
 fn end_on(mut signals: Signals) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let signal = signals.next().await;
-        tracing::warn!(signal, "stopping at once; nothing acknowledged is lost");
+        tracing::warn!(signal, "stopping at once; no acknowledged write is lost");
         std::process::exit(130);
     })
 }

@@ -63,8 +63,11 @@ impl Sender {
     async fn attempt(&self, delivery: &mut Delivery<'_>, work: &Work) -> Result<Outcome, Outcome> {
         let lease = work.lease();
         let notification = work.payload::<Notification>();
-        let notification =
-            notification.map_err(|why| invalid(format!("it is not a notification: {why}")))?;
+        let notification = notification.map_err(|why| {
+            invalid(format!(
+                "the execution's payload is not a notification: {why}"
+            ))
+        })?;
         let api = self
             .api
             .upgrade()
@@ -130,7 +133,7 @@ impl Sender {
             }
             tokio::time::sleep(pause).await;
         }
-        Err(give_back("this node is behind the leader"))
+        Err(give_back("this node has not caught up with the leader yet"))
     }
 
     fn read(api: &Api, lease: &Lease, notification: &Notification) -> Result<Stored, Outcome> {
@@ -243,7 +246,7 @@ fn explained(mut outcome: Outcome, delivery: &Delivery<'_>) -> Outcome {
 pub(crate) fn check(handler: &HttpHandler, tenant: &str, channel: &Channel) -> Vec<Warning> {
     let warning = |code: &str, why: &str| Warning {
         code: code.to_owned(),
-        detail: format!("cannot be delivered: {why}"),
+        detail: format!("the notification cannot be delivered: {why}"),
     };
     let mut delivery = handler.delivery(tenant);
     let template = channel.body.as_ref().map_or("", |body| body.text());

@@ -199,7 +199,7 @@ async fn work(
         }
         making.is_running.store(false, Ordering::Relaxed);
         let (cause, pause) = match ended {
-            Ok(Ok(_)) => ("it was drained".to_owned(), AFTER_DRAIN),
+            Ok(Ok(_)) => ("an operator drained the worker".to_owned(), AFTER_DRAIN),
             Ok(Err(error)) => (error.to_string(), AGAIN),
             Err(_) => ("it panicked".to_owned(), PAUSE),
         };

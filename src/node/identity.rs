@@ -55,7 +55,7 @@ pub(super) async fn identify(
                 config.node_id = drawn_id(name, rt.random_u64());
                 tracing::warn!(
                     id = config.node_id,
-                    "the cluster knows node {name} by another data directory: asking to replace it under a new id"
+                    "node {name} had a different data directory when it joined the cluster; asking to rejoin under a new id, in place of the old member"
                 );
             }
         }
@@ -90,7 +90,7 @@ pub(super) fn or_begin_anew(
         let is_empty = held.is_some_and(|held| held.vote.is_none() && held.last.is_none());
         if why == Refusal::Replaced && is_empty && Identity::give_up(&directory).is_ok() {
             let error = own_command().exec();
-            tracing::error!(%error, "cannot start again under a new id");
+            tracing::error!(%error, "cannot restart under a new id");
         }
         stop(why, by);
     });

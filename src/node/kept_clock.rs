@@ -33,7 +33,7 @@ impl KeptClock for BootClock {
         match trusted_time::read(&self.directory, self.boot.as_deref()?) {
             Ok(zero) => zero,
             Err(fault) => {
-                tracing::warn!(%fault, "cannot read the time that was saved before this start");
+                tracing::warn!(%fault, "cannot read the last trusted time, which the node saves to detect a wrong clock after a restart");
                 None
             }
         }
@@ -42,7 +42,7 @@ impl KeptClock for BootClock {
     fn keep(&self, zero: Timestamp) {
         let Some(boot) = &self.boot else { return };
         if let Err(fault) = trusted_time::replace(&self.directory, boot, zero) {
-            tracing::warn!(%fault, "cannot save the current time for the next start");
+            tracing::warn!(%fault, "cannot save the current time, which the node uses to detect a wrong clock after a restart");
         }
     }
 }

@@ -76,7 +76,7 @@ pub enum NodeError {
     #[error("{0}")]
     Fault(#[from] Fault),
     /// The operating system refused threads or signals.
-    #[error("the system refused {what}: {source}")]
+    #[error("the operating system refused {what}: {source}")]
     System {
         what: &'static str,
         /// Its word.
@@ -184,7 +184,7 @@ fn runtime(name: &'static str, threads: usize) -> Result<tokio::runtime::Runtime
         .enable_all()
         .build()
         .map_err(|source| NodeError::System {
-            what: "threads",
+            what: "to start threads",
             source,
         })
 }

@@ -68,7 +68,7 @@ impl LogLines {
     fn note(&self, left_out: u64) -> String {
         match (left_out, self.format) {
             (0, _) => String::new(),
-            (n, LogFormat::Text) => format!("({n} lines like the next one were left out)\n"),
+            (n, LogFormat::Text) => format!("({n} log lines like the next one were suppressed)\n"),
             (n, LogFormat::Json) => format!("{{\"left_out_before_next\":{n}}}\n"),
         }
     }

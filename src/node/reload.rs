@@ -66,7 +66,7 @@ fn reload_secret(path: &Path, secrets: &PeerSecrets) {
 
 const fn no_signals(source: std::io::Error) -> NodeError {
     NodeError::System {
-        what: "signals",
+        what: "to install signal handlers",
         source,
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct OpenFiles {
 /// [`NodeError::Config`] when not even the least fits.
 pub(super) fn open_files(config: &ServeConfig) -> Result<OpenFiles, NodeError> {
     let limit = raised_limit().map_err(|errno| NodeError::System {
-        what: "the limit on open files",
+        what: "to report the limit on open files",
         source: errno.into(),
     })?;
     let (wanted, peers) = (config.bounds.connections_max, config.peer_listen.is_some());

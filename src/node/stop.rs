@@ -40,10 +40,12 @@ pub(super) fn end_process(fault: &Fault) -> ! {
     super::full_disk::outlast(fault);
     match fault {
         // The text says what to do, and starting again is not it.
-        Fault::Lost(what) | Fault::Diverged(what) => tracing::error!("this node stops: {what}"),
+        Fault::Lost(what) | Fault::Diverged(what) => {
+            tracing::error!("this node is stopping: {what}")
+        }
         _ => tracing::error!(
             %fault,
-            "this node stops: continuing could lose data. Start it again; if this repeats, see the error above"
+            "this node is stopping: continuing could lose data. Start it again; if this repeats, see the error above"
         ),
     }
     std::process::exit(FAULT_STATUS)
@@ -72,16 +74,16 @@ pub(super) fn end_process_refused(
     match refusal {
         // It has forgotten its votes and what it acknowledged. Everything in the text: what is to be typed ends its line.
         Refusal::Replaced => tracing::error!(
-            "this node stops: its node id belongs to a different data directory\n{}",
+            "this node is stopping: its node id belongs to a different data directory\n{}",
             way_back(config, by, last_known)
         ),
         Refusal::TooOld => tracing::error!(
-            "this node stops: the cluster of node {by} uses features that version {version} does not support; upgrade this node: \
-             start it with the version of the other nodes. Its data is intact and will be used again"
+            "this node is stopping: the cluster of node {by} uses features that version {version} does not support; \
+             upgrade this node: start it with the version of the other nodes. Its data is intact and will be used again"
         ),
         Refusal::Removed => tracing::error!(
-            "this node stops: it was removed from the cluster, and its id cannot be reused. To use the machine again, empty {dir}, \
-             and let it join under a node_id that was never used"
+            "this node is stopping: it was removed from the cluster, and its id cannot be reused. To use the machine \
+             again, empty {dir}, and let it join under a node_id that was never used"
         ),
     }
     std::process::exit(FAULT_STATUS)
@@ -90,8 +92,8 @@ pub(super) fn end_process_refused(
 /// Ends the process of a newcomer whose name belongs to `holder`, which runs.
 pub(super) fn end_process_taken(holder: u64) -> ! {
     tracing::error!(
-        "this node stops: node {holder} has the same node_id and is running. To replace it, stop it first; to add a node, \
-         empty this data directory and join under a node_id that was never used"
+        "this node is stopping: node {holder} has the same node_id and is running. To replace it, stop it first; to add \
+         a node, empty this data directory and join under a node_id that was never used"
     );
     std::process::exit(FAULT_STATUS)
 }
@@ -173,7 +175,7 @@ pub(super) struct Signals {
 impl Signals {
     pub(super) fn listen() -> Result<Self, NodeError> {
         let system = |source| NodeError::System {
-            what: "signals",
+            what: "to install signal handlers",
             source,
         };
         Ok(Self {

@@ -33,12 +33,17 @@ impl Handler for Attempts {
         let done = match (lease.kind.as_str(), work.payload::<StepPayload>()) {
             (system::SCAN, _) => self.scan(lease).await,
             (system::STEP, Ok(step)) => self.step(lease, &step.name).await,
-            _ => return Outcome::fail_for_good("Payload", "this is neither a step nor a scan"),
+            _ => {
+                return Outcome::fail_for_good(
+                    "Payload",
+                    "a provider worker runs only executions of the kinds sys.step and sys.scan",
+                );
+            }
         };
         let Err(error) = done else {
             return Outcome::success();
         };
-        tracing::warn!(provider = self.provider.name, %error, "the server did not take the report");
+        tracing::warn!(provider = self.provider.name, %error, "the server did not accept this provider worker's report");
         Outcome::Release {
             delay: Duration::from_secs(if error.is_transient() { 1 } else { 30 }),
             reason: error.to_string(),
@@ -88,11 +93,13 @@ impl Attempts {
         let error = match timeout(limit, self.provider.adapter.read(name)).await {
             Ok(Ok(jobs)) if jobs.len() <= JOBS_MAX => return Ok(jobs),
             Ok(Ok(_)) => {
-                format!("it has more than {JOBS_MAX} jobs; split it into several providers")
+                format!(
+                    "the provider has more than {JOBS_MAX} jobs; split it into several providers"
+                )
             }
             Ok(Err(error)) => excerpt(&error),
             Err(_) => {
-                format!("no answer within {limit:?}; check the provider, or raise read_timeout")
+                format!("no response within {limit:?}; check the provider, or raise read_timeout")
             }
         };
         tracing::warn!(
@@ -123,7 +130,7 @@ impl Attempts {
             // Operators look at the provider's health, not at this process's log.
             Err(error) if !error.is_transient() => {
                 report(Err(excerpt(&format!(
-                    "the server refuses the list: {error}"
+                    "the server rejected the provider's list of jobs: {error}"
                 ))))
                 .await
             }
@@ -179,10 +186,15 @@ impl Attempts {
         if Instant::now() >= deadline {
             return sent(
                 SendOutcome::Throttled,
-                "not sent: the permission came after send_deadline",
+                "the write was not sent, because the server authorised it only after send_deadline had passed",
             );
         }
         let in_time = timeout_at(deadline, self.provider.adapter.write(call, deadline)).await;
-        in_time.unwrap_or_else(|_| sent(SendOutcome::Unknown, "no answer within send_deadline"))
+        in_time.unwrap_or_else(|_| {
+            sent(
+                SendOutcome::Unknown,
+                "the provider did not respond within send_deadline",
+            )
+        })
     }
 }

@@ -179,10 +179,10 @@ fn told(answer: &Response) -> String {
 fn parsed<T: DeserializeOwned>(answer: &Response) -> Result<T, String> {
     match answer.status {
         200 => serde_json::from_slice(&answer.body)
-            .map_err(|e| format!("the answer does not follow the contract: {e}")),
+            .map_err(|e| format!("the service's response does not follow the HTTP contract (docs/reference/providers.md): {e}")),
         401 | 403 => Err(format!("check token_file: {}", told(answer))),
         404 => Err(format!(
-            "check url; a missing job needs the body {{\"absent\": true}}: {}",
+            "check the provider's url; for a job that does not exist, the 404 response must have the body {{\"absent\": true}}: {}",
             told(answer)
         )),
         _ => Err(told(answer)),
@@ -198,7 +198,7 @@ fn observed(name: &str, answer: &Response) -> Result<Vec<FullJob>, String> {
     let job = full(parsed(answer)?);
     if job.base.name != name {
         return Err(format!(
-            "the answer does not follow the contract: its name is not {name}"
+            "the service's response does not follow the HTTP contract: the job's name is not {name}"
         ));
     }
     Ok(vec![job])

@@ -90,7 +90,7 @@ impl Provider {
         tracing::info!(
             provider = self.name,
             adapter = self.adapter.version(),
-            "waiting for steps and scans"
+            "the provider worker is waiting for jobs to update or scan"
         );
         let settings = self.settings.clone();
         let (queue, directory) = (

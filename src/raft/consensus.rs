@@ -168,7 +168,7 @@ pub(super) async fn add_learner<R: NodeRuntime>(
     match known {
         Some(same) if *same == address => return check_member(shared, id, &address).await,
         Some(_) => {
-            let why = format!("node {id} is a member with another address");
+            let why = format!("node {id} is already a member with another address");
             return Err(MembershipError::Refused(why));
         }
         None => {}
@@ -196,10 +196,10 @@ async fn check_member<R: NodeRuntime>(
     let greeted = shared.transport.greet(id, address, GREET).await;
     greeted.map_err(|error| {
         MembershipError::Refused(format!(
-            "node {id} is already a member but does not take part ({error}). If it is stopped, start it. If its data \
-             directory was lost, a cluster with a peer secret or peer TLS replaces a voter automatically: see `punctual \
-             cluster status`. Otherwise run `punctual cluster remove-member {id}`, empty its data directory, and add it \
-             with a node_id that was never used"
+            "node {id} is already a member but the leader cannot connect to it ({error}). If it is stopped, start it. If \
+             its data directory was lost, a cluster with a peer secret or peer TLS replaces a voter automatically: see \
+             `punctual cluster status`. Otherwise run `punctual cluster remove-member {id}`, empty its data directory, \
+             and add it with a node_id that was never used"
         ))
     })
 }

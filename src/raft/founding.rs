@@ -43,7 +43,7 @@ impl<R: NodeRuntime> RaftNode<R> {
                 let nodes: Vec<_> = awaited.keys().collect();
                 tracing::warn!(
                     ?nodes,
-                    "this node is empty and waits: a new cluster starts when all [[peers]] report that they are empty too"
+                    "this node is empty and waits for the other nodes: a new cluster is formed only when all [[peers]] report that they have no data either"
                 );
             }
             tokio::time::sleep(PAUSE).await;

@@ -145,7 +145,7 @@ impl<R: NodeRuntime> Incoming<R> {
     ) -> Reply {
         let mut current = self.current.lock();
         let Some(transfer) = current.as_mut().filter(|t| t.session == session) else {
-            return Reply::Failed("no such snapshot transfer".into());
+            return Reply::Failed("this snapshot transfer is not in progress".into());
         };
         transfer.touched = tokio::time::Instant::now();
         if xxh3_64(bytes) != checksum {
@@ -168,7 +168,7 @@ impl<R: NodeRuntime> Incoming<R> {
                 Some(transfer) if transfer.session == session => transfer,
                 other => {
                     *current = other;
-                    return Reply::Failed("no such snapshot transfer".into());
+                    return Reply::Failed("this snapshot transfer is not in progress".into());
                 }
             }
         };
@@ -232,7 +232,9 @@ fn accept(transfer: &mut Transfer, file: usize, offset: u64, bytes: &Bytes) -> R
     }
     skip_finished(transfer)?;
     let Some((name, len)) = transfer.files.get(transfer.file) else {
-        return Err(Fault::corrupt("more pieces than the snapshot has files"));
+        return Err(Fault::corrupt(
+            "received more files than the snapshot lists",
+        ));
     };
     if file != transfer.file || offset != transfer.received || end > *len || bytes.is_empty() {
         return Err(Fault::corrupt(format!(

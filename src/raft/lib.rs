@@ -95,16 +95,16 @@ pub struct Committed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This node does not lead in the given term (or has lost contact with its majority). Nothing was appended.
-    #[error("not the leader of this term")]
+    #[error("this node is not the leader in this Raft term")]
     NotLeader {
         /// Who leads, as far as this node knows.
         leader: Option<u64>,
     },
     /// Too many proposals or bytes are in flight. Nothing was appended; try again after some commit.
-    #[error("too many proposals in flight")]
+    #[error("too many writes are waiting to be committed")]
     Overloaded,
     /// It was appended, then leadership was lost: it may or may not commit, now or later.
-    #[error("leadership was lost after the proposal was appended; its outcome is unknown")]
+    #[error("leadership was lost after the write was appended to the log; its outcome is unknown")]
     Unknown,
     /// This node is stopping. The fate of what was in flight is unknown.
     #[error("the node is stopping")]
@@ -118,7 +118,7 @@ pub enum BarrierError {
     #[error("no leader is known or reachable")]
     NoLeader,
     /// No majority answered within the deadline; a retry is safe.
-    #[error("no majority answered in time")]
+    #[error("a majority of the nodes did not respond in time")]
     NoQuorum,
     /// This node is stopping.
     #[error("the node is stopping")]
@@ -129,7 +129,7 @@ pub enum BarrierError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// Only the leader changes members.
-    #[error("not the leader")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// Who leads, as far as this node knows.
         leader: Option<u64>,
@@ -138,7 +138,9 @@ pub enum MembershipError {
     #[error("another membership change is in progress")]
     InProgress,
     /// The learner has not caught up; promote it later.
-    #[error("node {id} is behind: applied {applied:?}, needed {needed}")]
+    #[error(
+        "node {id} is behind: it has applied the log up to index {applied:?}, but needs index {needed}"
+    )]
     Behind {
         /// Whom.
         id: u64,
@@ -334,7 +336,7 @@ pub enum ForwardError {
     #[error("no response from node {0}; the request may have been carried out")]
     Unknown(u64),
     /// The request or answer is larger than 8 MiB.
-    #[error("message too large")]
+    #[error("the message is too large to send to another node")]
     TooLarge,
 }
 

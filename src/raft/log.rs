@@ -94,7 +94,9 @@ impl<R: NodeRuntime> LogAdapter<R> {
             .map_err(|f| io_error(&f))?;
         match rx.await {
             Ok(outcome) => outcome.map_err(|f| io_error(&f)),
-            Err(_) => Err(io::Error::other("the log was closed")),
+            Err(_) => Err(io::Error::other(
+                "the Raft log is closed, because the node is stopping",
+            )),
         }
     }
 }

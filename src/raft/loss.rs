@@ -24,7 +24,7 @@ pub fn other_voters(applied: &Applied, id: u64) -> Result<usize, Fault> {
 #[must_use]
 pub fn unreadable(fault: &Fault) -> Fault {
     Fault::Lost(format!(
-        "it cannot read its own state ({fault}); the other nodes have intact copies. Check the disk. If this repeats after a restart: {WAY_BACK}"
+        "it cannot read its own state ({fault}); the other nodes have intact copies. Check the disk. If this repeats after a restart, {WAY_BACK}"
     ))
 }
 
@@ -116,8 +116,8 @@ fn replaced(applied: &Position, by: Option<&Position>) -> Fault {
         ),
     };
     Fault::Lost(format!(
-        "{what}. Those entries were committed, so the other nodes have lost data, most likely because one was started from an \
-         old copy of its data directory. Keep a copy of this node's data directory, which still holds that data. To let the \
-         node take part again: {WAY_BACK}"
+        "{what}. Those entries were committed, so the other nodes have lost data, most likely because one was started \
+         from an old copy of its data directory. Keep a copy of this node's data directory, which still holds that data. \
+         To let this node rejoin the cluster, {WAY_BACK}"
     ))
 }

@@ -177,7 +177,9 @@ impl<R: NodeRuntime> Client<R> {
         let error = |why: String| RPCError::Network(NetworkError::from_string(why));
         let status = self.log.status().map_err(|f| error(f.to_string()))?;
         match status.vote.is_some_and(|saved| saved.term > term) {
-            true => Err(error(format!("term {term} is over"))),
+            true => Err(error(format!(
+                "Raft term {term} has ended, because a new election has started"
+            ))),
             false => Ok(()),
         }
     }
@@ -235,7 +237,7 @@ impl<R: NodeRuntime> Client<R> {
         snapshot: ImageSnapshot,
     ) -> Result<RaftVoteOf, Rpc<R>> {
         let Image::Local(checkpoint) = snapshot.snapshot else {
-            let why = "a received image is not sent on";
+            let why = "a received snapshot cannot be forwarded to another node";
             return Err(RPCError::Network(NetworkError::from_string(why)));
         };
         let idle = self.settings.snapshot_idle();

@@ -55,7 +55,7 @@ impl Reach {
                 let was_silent = ways.get_mut(&node).is_some_and(Way::answer);
                 drop(ways);
                 if was_silent {
-                    tracing::info!(node, "it answers again");
+                    tracing::info!(node, "the other node is responding again");
                 }
             }
             Err(why) => {

@@ -133,7 +133,7 @@ pub(super) async fn step<R: NodeRuntime>(
         tracing::warn!(
             old,
             new = id,
-            "replacing a lost disk: the new node is a learner"
+            "replacing a node that lost its data: the new node is copying the log, and does not vote yet"
         );
         "this node is a learner and is receiving the log".to_owned()
     } else if auto && shared.settings.auto_replace {
@@ -173,7 +173,7 @@ pub(super) async fn exchange<R: NodeRuntime>(
     tracing::warn!(
         old,
         new,
-        "replaced a lost disk: the new node votes, the old one is removed"
+        "replaced a node that lost its data: the new node is now a voter, and the old one was removed"
     );
     Ok(())
 }
@@ -251,7 +251,7 @@ impl<R: NodeRuntime> RaftNode<R> {
                 said = waits;
             }
         }
-        tracing::info!(id = shared.id, "this node votes");
+        tracing::info!(id = shared.id, "this node is now a voter");
         Ok(())
     }
 }

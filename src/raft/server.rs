@@ -93,9 +93,7 @@ fn refusal<R: NodeRuntime>(
         return None;
     }
     if leap > MEMBER_LEAP_MAX && !planted("term_overflows") {
-        return Some(
-            "the request's term is further above this node's than elections could have raised it",
-        );
+        return Some("the request's Raft term is implausibly far above this node's term");
     }
     // Before its first members a node follows the cluster that adds it.
     let applied = shared.machine.applied().membership?;

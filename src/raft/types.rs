@@ -241,7 +241,7 @@ pub(super) fn decode_members(bytes: Bytes) -> Result<MemberSet, Fault> {
         let api = r.text()?;
         nodes.insert(id, NodeAddress { peer, api });
     }
-    let broken = r.bad("names a voter without an address or an empty set of voters");
+    let broken = r.bad("has no voters, or has a voter without an address");
     r.end()?;
     if configs.is_empty() && nodes.is_empty() {
         return Ok(MemberSet::default());

@@ -55,7 +55,7 @@ spec:
             secretName: {{ required "worker.tokenSecret is required: a worker needs a token with the role worker" $worker.tokenSecret | quote }}
             defaultMode: 288 # 0440
         {{- with .Values.tls.secretName }}
-        # Only the authority: jobs must not be able to read the nodes' key.
+        # Mount only the CA certificate: jobs must not be able to read the nodes' key.
         - name: tls
           secret: { secretName: {{ . | quote }}, items: [{ key: ca.crt, path: ca.crt }] }
         {{- end }}

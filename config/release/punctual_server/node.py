@@ -28,7 +28,7 @@ def binary() -> Path:
     for file in importlib.metadata.files("punctual-server") or []:
         if file.name == "punctual":
             return Path(str(file.locate())).resolve()
-    raise NodeError("the package punctual-server has lost its binary; install it again")
+    raise NodeError("the package punctual-server does not contain the punctual binary; install it again")
 
 
 def _environment() -> dict[str, str]:

@@ -114,7 +114,7 @@ impl<'a> Decision<'a> {
         if gate::may_reopen(&plan, &by, actor).is_err() || !(is_own || self.call.rights.is_whole())
         {
             let detail = format!(
-                "the rejection can be lifted only by {}, or by an approver for the whole cluster who is not the plan's author",
+                "the rejected plan can be reopened only by {}, or by an approver for the whole cluster who is not the plan's author",
                 rejection.by
             );
             return Err(Error::new(Code::Forbidden, detail));
@@ -213,7 +213,7 @@ impl<'a> Decision<'a> {
             }
         }
         let detail = format!(
-            "concurrent requests kept changing the next object; {reached} changes are applied, apply again for the rest"
+            "the plan stopped after {reached} changes, because other requests kept modifying the next object; apply the plan again to continue"
         );
         Err(Error::new(Code::Contended, detail))
     }

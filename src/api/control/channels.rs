@@ -21,7 +21,7 @@ const NOTIFY: &str = "notify";
 
 fn channel_id(name: &ResourceName) -> Result<(TenantId, ChannelId), Error> {
     name.channel()
-        .ok_or_else(|| wrong("", "invalid_name", "is not tenant/name"))
+        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
 }
 
 pub(super) fn canonical(name: &ResourceName, spec: &str) -> Result<Value, Error> {

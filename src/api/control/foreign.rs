@@ -22,7 +22,7 @@ use punctual_state::desired::plan::Request;
 use punctual_state::reader::Reader;
 use punctual_wire::{self as wire, limits};
 
-const HERE: &str = "or leave provider out and run it on this scheduler";
+const HERE: &str = "or remove the field provider to run it on this scheduler instead";
 /// PostgreSQL cuts longer names without a word.
 const PG_NAME_BYTES: usize = 63;
 
@@ -56,7 +56,7 @@ pub(super) fn options(
             issues.add(
                 &at.key(field),
                 "invalid",
-                "is only for a schedule at a provider; leave it out",
+                "is valid only for a schedule that has a provider; remove it",
             );
         }
         return None;
@@ -116,10 +116,10 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
     for (field, value) in &spec {
         let detail = match field.as_str() {
             "time_zone" | "timezone" => format!(
-                "{what} has no time zone for a job; write cron in the provider's zone, {HERE}"
+                "{what} has no time zone setting for a job; write the cron expression in the provider's time zone, {HERE}"
             ),
             other if !required.contains(&other) && Some(other) != optional => format!(
-                "{what} has only {}; leave it out, {HERE}",
+                "{what} has only the fields {}; remove this one, {HERE}",
                 required.join(", ")
             ),
             "cron" if !is_line(value) || !value.as_str().is_some_and(is_classic) => {
@@ -132,7 +132,7 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
                 None => continue,
             },
             "user" | "command" if !is_line(value) => {
-                "must be one line of text; put more into a script".to_owned()
+                "must be one line of text; put a longer command into a script".to_owned()
             }
             "env"
                 if !value.as_object().is_some_and(|all| {
@@ -140,7 +140,7 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
                         .all(|(name, value)| name.chars().all(is_plain) && is_line(value))
                 }) =>
             {
-                "must map names of variables to one line of text each".to_owned()
+                "must be a map from variable names to single-line strings".to_owned()
             }
             _ => continue,
         };
@@ -154,7 +154,7 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
         issues.add(
             &At::Root.key(field),
             "required",
-            format!("is required for {what}, as text"),
+            format!("is required for {what}, and must be a string"),
         );
     }
     check_job_name(&mut issues, kind, desired);
@@ -170,7 +170,7 @@ fn check_job_name(issues: &mut Issues, kind: ProviderType, desired: &DesiredStat
         issues.add(
             &At::Root,
             "not_supported",
-            "pg_cron cuts names at 63 bytes; shorten external_name",
+            "pg_cron truncates job names to 63 bytes; shorten external_name",
         );
     }
     if kind == ProviderType::Crontab && !name.chars().all(is_plain) {
@@ -220,7 +220,7 @@ impl Checker {
             wrong(
                 "",
                 "invalid",
-                "must be an object: the job in the form of its provider",
+                "must be an object that defines the job in its provider's format",
             )
         })?;
         let mut issues = Issues::default();
@@ -232,7 +232,7 @@ impl Checker {
             issues.add(
                 &At::Root.key("cron"),
                 "no_future_occurrence",
-                "it would never fire; check day and month",
+                "the cron expression would never fire; check its day and month",
             );
         }
         issues.finish().map(|()| text)
@@ -266,7 +266,7 @@ pub(super) fn acceptance(
     let Some(job) = observe(registry, &row.name, &row.desired)? else {
         return Err(Error::new(
             Code::ResourceBusy,
-            "the resource has not drifted, or its job is gone; to accept a deletion, prune it",
+            "there is no change to accept: the job matches its manifest, or was deleted. To accept a deletion, remove the manifest and apply with --prune",
         ));
     };
     options.disabled = !job.enabled;
@@ -326,7 +326,7 @@ impl Review {
                 .as_ref()
                 .is_some_and(|before| provider::kind_of(before) != kind)
             {
-                let detail = "cannot change; add another provider, and move the schedules";
+                let detail = "cannot change once the provider exists; add a new provider, and move the schedules to it";
                 return Err(wrong("/type", "invalid", detail));
             }
             self.providers.insert(name.name.clone(), kind);

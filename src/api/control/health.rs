@@ -53,7 +53,7 @@ impl Onlooker<'_> {
                 "check provider {name}, whose last scan was incomplete: {why}"
             )),
             None if breaker == Some(BrakeState::Engaged) => Some(format!(
-                "most requests to provider {name} fail: check it and its connection"
+                "most requests to provider {name} fail: check that it is running and that its worker can connect to it"
             )),
             None if stale || row.watermark.is_none() => Some(format!(
                 "no worker has scanned provider {name} lately: start `punctual provider run`"
@@ -193,7 +193,7 @@ impl Onlooker<'_> {
         let count = names.iter().filter(|it| it.resource.is_some()).count();
         Ok((count > 0).then(|| {
             format!(
-                "it is deleted only when it has no schedules, and {count} remain: prune or move them, or restore its manifest"
+                "the provider cannot be deleted until it has no schedules, and {count} remain: prune or move them, or restore its manifest"
             )
         }))
     }
@@ -300,7 +300,7 @@ fn of_own(spec: &ResourceSpec) -> wire::ResourceHealth {
         },
         fresh: true,
         drift: forced.map(|edit| wire::Drift { since: edit.at.into(), ..wire::Drift::default() }),
-        action: forced.map(|edit| format!("{} edited the resource by force: apply the collection {} to undo that, or change its manifest", edit.by, spec.collection)),
+        action: forced.map(|edit| format!("{} forced an edit that bypassed the manifest: apply the collection {} to undo the edit, or update the manifest to keep it", edit.by, spec.collection)),
         ..wire::ResourceHealth::default()
     }
 }
@@ -330,7 +330,7 @@ fn way_out(cause: QuarantineCause, provider: &str) -> String {
             "the job at {provider} has another owner: take it over with `punctual quarantine resolve`, or prune it"
         ),
         QuarantineCause::Flapping => format!(
-            "something keeps changing the job at {provider}: stop that and run `punctual quarantine resolve`, or `punctual drift accept`"
+            "the job at {provider} keeps changing after each repair: stop whatever changes it and run `punctual quarantine resolve`, or keep the change with `punctual drift accept`"
         ),
         QuarantineCause::Unresolved => format!(
             "a request to {provider} may have taken effect: check the provider, then run `punctual quarantine resolve` or `punctual resource abandon`"
@@ -360,10 +360,10 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
             row.drift,
         ) {
             (StepStatus::Failed, ..) => format!(
-                "its step failed at {provider}: fix the cause of the last error, then run `punctual apply` or `punctual drift fix`"
+                "updating the job at {provider} failed: fix the cause of the last error, then run `punctual apply` or `punctual drift fix`"
             ),
             (StepStatus::Cancelled, ..) => format!(
-                "its operation was abandoned: look at {provider}, then run `punctual drift fix` or prune it"
+                "the job's update was abandoned: check the job at {provider}, then run `punctual drift fix` or prune it"
             ),
             (_, Some(BlockedBy::Connection), _) => {
                 format!("provider {provider} cannot be read: check the connection of its worker")
@@ -385,17 +385,17 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
             }
             (StepStatus::Succeeded, _, Some((kind, DriftClass::Approval, _))) => match kind {
                 DriftKind::Missing => format!(
-                    "its job at {provider} is gone: create it again with `punctual drift fix`, or prune it"
+                    "the job at {provider} is gone: create it again with `punctual drift fix`, or prune it"
                 ),
                 DriftKind::Duplicate => {
-                    format!("another job at {provider} has the same name: delete that one there")
+                    format!("another job at {provider} has the same name: delete the duplicate at the provider")
                 }
                 _ => format!(
                     "the job was changed at {provider}: run `punctual drift fix` or `punctual drift accept`"
                 ),
             },
             _ if operation.missed > 0 => format!(
-                "{} due times passed during its move: run them by hand if they are needed",
+                "{} scheduled runs were missed while the job moved between providers: run them manually if you need them",
                 operation.missed
             ),
             _ => return None,

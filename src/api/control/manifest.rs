@@ -65,12 +65,12 @@ pub(super) fn id<T>(made: Result<T, InvalidName>) -> Result<T, Error> {
 
 pub(super) fn schedule_id(name: &ResourceName) -> Result<(TenantId, ScheduleId), Error> {
     name.schedule()
-        .ok_or_else(|| wrong("", "invalid_name", "is not tenant/name"))
+        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
 }
 
 pub(super) fn calendar_id(name: &ResourceName) -> Result<(TenantId, CalendarId), Error> {
     name.calendar()
-        .ok_or_else(|| wrong("", "invalid_name", "is not tenant/name"))
+        .ok_or_else(|| wrong("", "invalid_name", "must have the form tenant/name"))
 }
 
 /// Reads `spec` strictly, and converts it.
@@ -197,7 +197,7 @@ impl Checker {
             issues.add(
                 &at.key("orphan"),
                 "invalid",
-                "a policy or a provider exists only as a manifest; leave it out",
+                "is not valid for a policy or a provider, which cannot exist without a manifest; remove it",
             );
         }
         let has_tenant = matches!(

@@ -205,7 +205,7 @@ impl Asked {
                 return Err(wrong(
                     "/plan",
                     "invalid",
-                    "give either plan, or resource with an optional version",
+                    "give either the field plan, or the field resource with an optional version",
                 ));
             }
         };
@@ -222,7 +222,7 @@ impl Asked {
             error = wrong(
                 "",
                 "tenant_not_found",
-                "its tenant does not exist; add a manifest of kind Tenant",
+                "the resource's tenant does not exist; add a manifest of kind Tenant",
             );
         }
         if let Some(place) = self.places.get(name) {
@@ -296,7 +296,7 @@ fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Res
         };
         if !is_as_left {
             let detail = format!(
-                "a later plan changed {}; roll back single resources, or apply older manifests",
+                "the plan cannot be rolled back, because a later plan changed {}; roll back single resources, or apply older manifests",
                 change.name
             );
             return Err(Error::new(Code::BaseMoved, detail));

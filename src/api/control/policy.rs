@@ -59,7 +59,7 @@ fn operations(
         issues.add(
             at,
             "invalid",
-            "policies never block an undo; use apply, delete, move or repair",
+            "a policy cannot apply to undo; use apply, delete, move or repair",
         );
     }
     operations
@@ -229,7 +229,7 @@ fn approvers(issues: &mut Issues, at: &At<'_>, wire: wire::Approvers) -> Approve
         issues.add(
             &at.key("count"),
             "invalid",
-            "is larger than the group, so no plan could be approved",
+            "is larger than the number of approvers in the group, so no plan could be approved",
         );
     }
     let life = wire.expires_after.unwrap_or(Millis::days(1).into());

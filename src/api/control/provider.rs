@@ -150,7 +150,7 @@ impl Checker {
             return Err(wrong(
                 "",
                 "invalid_name",
-                "native is this scheduler; give the provider another name",
+                "the name native is reserved for Punctual itself; give the provider another name",
             ));
         }
         let spec: wire::ProviderSpec = body::read(text.as_bytes())?;

@@ -165,11 +165,11 @@ pub(super) fn advice(row: &Reconciliation) -> String {
             "a newer policy ({names}) requires approval: run `punctual resource approve`, or roll back"
         ),
         Some(_) if operation.author == AUTOMATIC => format!(
-            "policy {names} holds the automatic repair: approve and apply its plan (`punctual plans list -c {}`)",
+            "policy {names} requires approval of the automatic repair: approve and apply its plan (`punctual plans list -c {}`)",
             row.collection
         ),
         Some(_) => format!(
-            "policy {names} requires approval of the repair: its approvers run `punctual resource approve`"
+            "policy {names} requires approval of the repair: ask its approvers to run `punctual resource approve`"
         ),
     }
 }

@@ -199,7 +199,7 @@ pub(super) fn at_provider(row: &Reconciliation, sees_payloads: bool) -> Option<F
     Some(match found.has_failed {
         true => Finding {
             health: FAILING,
-            problem: format!("it has been failing at {provider} since {at} or earlier{error}"),
+            problem: format!("the job has been failing at {provider} since {at} or earlier{error}"),
             fix: format!("check the job's run history at {provider}"),
         },
         false => Finding {
@@ -234,7 +234,11 @@ pub(super) fn in_this_scheduler(
     };
     if let ScheduleState::Paused(pause) = &status.state {
         return match pause.by == PAUSED_BY_ITSELF {
-            true => finding(FAILING, "repeated failures paused it".to_owned(), "get"),
+            true => finding(
+                FAILING,
+                "the schedule paused itself after repeated failures".to_owned(),
+                "get",
+            ),
             false => finding(PAUSED, format!("{} paused it", pause.by), "resume"),
         };
     }
@@ -255,10 +259,10 @@ pub(super) fn in_this_scheduler(
     let at = last.finished_at.shown();
     match last.state {
         ExecutionState::DeadLettered => {
-            finding(FAILING, format!("its latest run failed at {at}"), "get")
+            finding(FAILING, format!("the latest run failed at {at}"), "get")
         }
         ExecutionState::Expired => {
-            let problem = format!("its latest run expired at {at} without starting");
+            let problem = format!("the latest run expired at {at} without starting");
             finding(NOT_RUNNING, problem, "explain")
         }
         _ => Ok(None),

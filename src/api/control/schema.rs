@@ -46,8 +46,7 @@ pub fn json_schema() -> Value {
     }
     if let Some(manifest) = all.get_mut("Manifest") {
         manifest["allOf"] = by_kind.into();
-        manifest["properties"]["kind"] =
-            json!({"description": "What it describes.", "enum": ResourceKind::ALL});
+        manifest["properties"]["kind"] = json!({"description": "The kind of object that the manifest describes.", "enum": ResourceKind::ALL});
     }
     let reached = reached(all);
     json!({

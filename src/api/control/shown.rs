@@ -52,8 +52,8 @@ pub(super) fn rejection(plan: &ChangePlan) -> String {
         Some(why) if gate::is_stopped(plan) => {
             format!("the rollout stopped because {why}; fix the cause, then run {reopen}")
         }
-        Some(why) => format!("{by} rejected it ({why}); the rejection stands until {reopen}"),
-        None => format!("{by} rejected it; the rejection stands until {reopen}"),
+        Some(why) => format!("{by} rejected the plan ({why}); to allow it again, run {reopen}"),
+        None => format!("{by} rejected the plan; to allow it again, run {reopen}"),
     }
 }
 
@@ -130,11 +130,11 @@ fn detail(plan: &ChangePlan, now: Timestamp) -> String {
         PlanStatus::Draft => "the plan was not stored completely; plan again".to_owned(),
         PlanStatus::Expired => "the plan has expired; plan again".to_owned(),
         PlanStatus::Empty => "nothing changes".to_owned(),
-        PlanStatus::Approved => "it can be applied".to_owned(),
+        PlanStatus::Approved => "the plan can be applied".to_owned(),
         PlanStatus::Applying if plan.evaluation.waves.is_some() => {
-            "apply it again for the rest; each wave starts when the providers have finished the previous one".to_owned()
+            "apply the plan again to continue; each wave of changes starts when the providers have finished the previous one".to_owned()
         }
-        PlanStatus::Applying => "apply it again for the rest".to_owned(),
+        PlanStatus::Applying => "apply the plan again to continue".to_owned(),
         PlanStatus::Succeeded => return "all changes were saved".to_owned(),
     };
     match plan.applied {
@@ -161,29 +161,31 @@ pub(super) fn refused(objection: Objection) -> Error {
         Objection::Foreign(name, owner) => (
             Code::ManagedByManifest,
             format!(
-                "{name} belongs to the collection {owner}; plan that one, or release it there with orphan and a prune"
+                "{name} belongs to the collection {owner}; change it in that collection, or release it from there first: apply it with `orphan: true`, then remove its manifest and apply with --prune"
             ),
         ),
         Objection::Unmanaged(name) => (
             Code::AlreadyExists,
-            format!("{name} exists and is not managed; take it over with adopt"),
+            format!(
+                "{name} exists and is not managed by a manifest; to take it over, plan with --adopt"
+            ),
         ),
         Objection::Version(name, version) => (
             Code::BaseMoved,
             format!(
-                "{name} has version {version}; look at its history, and update expected_version"
+                "{name} has version {version}, which is not the manifest's expected_version; check its history, and update expected_version"
             ),
         ),
         Objection::Pinned(name) => (
             Code::Pinned,
             format!(
-                "this change of {name} was rolled back; fix its manifest, or allow it with unpin"
+                "this change of {name} was rolled back; fix its manifest, or allow the change again with --unpin"
             ),
         ),
         Objection::MassPrune { missing, of } => (
             Code::PruneGuard,
             format!(
-                "the prune would remove {missing} of {of} resources; check the directory and the collection, or allow a mass prune"
+                "the prune would remove {missing} of {of} resources; check the directory and the collection, or confirm with --allow-mass-prune"
             ),
         ),
     };
@@ -201,13 +203,13 @@ impl From<ControlRefusal> for Error {
             ControlRefusal::Managed(collection) => Self::new(
                 Code::ManagedByManifest,
                 format!(
-                    "the collection {collection} manages it: change its manifest, or as an admin add force=true (--force-managed)"
+                    "the collection {collection} manages this object: change its manifest, or as an admin add force=true (--force-managed)"
                 ),
             ),
             ControlRefusal::TenantManaged(name) => Self::new(
                 Code::ManagedByManifest,
                 format!(
-                    "a manifest manages {name}; prune the tenant's manifests, and wait for the hold"
+                    "a manifest manages {name}; first remove the tenant's manifests, apply with --prune, and wait until their resources are deleted"
                 ),
             ),
             ControlRefusal::PlanNotFound => Self::new(

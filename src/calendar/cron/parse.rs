@@ -88,16 +88,16 @@ fn check_characters(text: &str) -> Result<(), RuleError> {
         return Ok(());
     };
     let (name, fix) = match c {
-        '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a dash that is not -", "write -"),
+        '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a typographic dash", "write -"),
         '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}' | '\u{feff}' => {
-            ("a blank that is not a plain one", "write a plain blank")
+            ("a special space character", "write an ordinary space")
         }
-        '\u{2217}' | '\u{ff0a}' | '\u{d7}' => ("a star that is not *", "write *"),
+        '\u{2217}' | '\u{ff0a}' | '\u{d7}' => ("a typographic asterisk", "write *"),
         '\n' | '\r' => ("a line break", "remove it"),
         c if c.is_control() => ("a control character", "remove it"),
         _ => (
             "not an ASCII character",
-            "an expression is plain ASCII: remove or replace it",
+            "a cron expression can contain only ASCII, so remove or replace it",
         ),
     };
     let code = u32::from(c);
@@ -163,8 +163,8 @@ fn unwrap_call<'t>(
         return Ok((trimmed, offset));
     }
     if dialect != Dialect::EventBridge {
-        let detail = "cron(…) is EventBridge notation, which counts weekdays from 1 = Sunday: \
-                      name the dialect (eventbridge) or write five plain fields";
+        let detail = "cron(…) is EventBridge notation, which counts weekdays from 1 = Sunday: set dialect to eventbridge, or write \
+         five plain fields";
         return Err(RuleError::new(POINTER, Code::AmbiguousDialect, detail));
     }
     let end = offset + trimmed.len();
@@ -233,12 +233,11 @@ fn layout(dialect: Dialect, count: usize) -> Result<&'static [Field], RuleError>
     picked.ok_or_else(|| {
         let wanted = match dialect {
             Dialect::Unix => {
-                "five (minute hour day-of-month month day-of-week), six (a second in front) or \
-                 seven (a year behind as well)"
+                "five (minute hour day-of-month month day-of-week), six (seconds first) or seven (seconds first and year \
+                 last)"
             }
             Dialect::Quartz => {
-                "six (second minute hour day-of-month month day-of-week) or seven (a year behind) \
-                 in the quartz dialect"
+                "six (second minute hour day-of-month month day-of-week) or seven (year last) in the quartz dialect"
             }
             Dialect::EventBridge => {
                 "six (minute hour day-of-month month day-of-week year) in the eventbridge dialect"
@@ -303,7 +302,7 @@ fn hint_at_layout(e: &mut RuleError, field: Field, layout: &[Field]) {
     if seconds_first && late {
         let n = if layout.len() == 6 { "six" } else { "seven" };
         e.detail
-            .push_str(&format!(" ({n} fields: the first is the second)"));
+            .push_str(&format!(" ({n} fields: the first field is seconds)"));
     }
 }
 
@@ -334,8 +333,8 @@ fn check_question_marks(
     });
     if dom && numbered {
         let detail = format!(
-            "day of week: \"{text}\" at character {at} stands beside ?, where Quartz counts from \
-             1 = Sunday and Unix from 1 = Monday: name the dialect or write MON"
+            "day of week: \"{text}\" at character {at} is ambiguous in an expression with ?, because 1 is Sunday in \
+             Quartz and Monday in Unix cron: set the dialect, or write a name such as MON"
         );
         return Err(RuleError::new(POINTER, Code::AmbiguousDialect, detail));
     }

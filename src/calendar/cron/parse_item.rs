@@ -111,7 +111,7 @@ impl<'t> Context<'t> {
     /// `H`, `H/n`, `H(a-b)`, `H(a-b)/n`: one stable value, or a stable phase of a step.
     fn hash(self, rest: &str) -> Result<Item, RuleError> {
         if self.field == Field::Year {
-            return Err(self.refuse("H is not for years: write the years"));
+            return Err(self.refuse("H cannot be used in the year field: list the years"));
         }
         let (low, high, rest) = match rest.strip_prefix('(') {
             // Every month has 28 days; a hash must not make a schedule skip months.
@@ -126,9 +126,9 @@ impl<'t> Context<'t> {
                 };
                 let (a, b) = (self.value(a)?.number, self.value(b)?.number);
                 if a > b {
-                    return Err(
-                        self.refuse("the range in H( ) runs backwards: write the smaller first")
-                    );
+                    return Err(self.refuse(
+                        "the range in H( ) runs backwards: write the smaller value first",
+                    ));
                 }
                 (a, b, rest)
             }
@@ -300,7 +300,7 @@ impl<'t> Context<'t> {
                 Field::DayOfMonth => "; the last day is L, the one before it L-1",
                 _ => "",
             };
-            return Err(self.refuse(&format!("a value is missing beside - or /{hint}")));
+            return Err(self.refuse(&format!("a value is missing before or after - or /{hint}")));
         }
         if text.bytes().all(|b| b.is_ascii_digit()) {
             let number = self.number(text)?;

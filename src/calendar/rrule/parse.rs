@@ -133,9 +133,9 @@ fn line(text: &str) -> Result<Line<'_>, RuleError> {
             value: text,
         });
     }
-    let (head, value) = text
-        .split_once(':')
-        .ok_or_else(|| refuse("each line is NAME:value, such as RRULE:FREQ=DAILY"))?;
+    let (head, value) = text.split_once(':').ok_or_else(|| {
+        refuse("each line must have the form NAME:value, such as RRULE:FREQ=DAILY")
+    })?;
     let mut parts = head.split(';');
     let name = parts.next().unwrap_or("").to_ascii_uppercase();
     let mut zone = None;
@@ -150,7 +150,7 @@ fn line(text: &str) -> Result<Line<'_>, RuleError> {
         "DTSTART" | "RRULE" | "RDATE" | "EXDATE" => Ok(Line { name, zone, value }),
         "EXRULE" => Err(Notation::ExRule.refuse(POINTER)),
         _ => Err(refuse(
-            "only DTSTART, RRULE, RDATE and EXDATE lines are read",
+            "only DTSTART, RRULE, RDATE and EXDATE lines are supported",
         )),
     }
 }
@@ -174,9 +174,9 @@ fn zone_of(lines: &[Line<'_>], given: Given<'_>) -> Result<Option<Arc<Zone>>, Ru
 }
 
 fn start_from_rule(given: Given<'_>, zone: Option<&Arc<Zone>>) -> Result<Stamp, RuleError> {
-    let at = given
-        .start
-        .ok_or_else(|| refuse("write a DTSTART line, or give start_at: the rule counts from it"))?;
+    let at = given.start.ok_or_else(|| {
+        refuse("the recurrence needs a start time: add a DTSTART line, or give start_at")
+    })?;
     Ok(Stamp {
         label: zone.map_or(at, |z| z.label_at(at)),
         utc: zone.is_none(),

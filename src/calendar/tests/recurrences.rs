@@ -139,13 +139,13 @@ fn a_removed_local_time_moves_on_and_a_repeated_one_is_the_first() {
 #[test]
 fn what_the_standard_forbids_is_refused() {
     for (rule, part) in [
-        ("FREQ=FORTNIGHTLY", "FREQ is one of"),
+        ("FREQ=FORTNIGHTLY", "FREQ must be one of"),
         ("INTERVAL=2", "no FREQ"),
         ("FREQ=DAILY;INTERVAL=0", "INTERVAL"),
         ("FREQ=DAILY;COUNT=0", "COUNT"),
         (
             "FREQ=DAILY;COUNT=2;UNTIL=20260101T000000Z",
-            "exclude each other",
+            "cannot be combined",
         ),
         ("FREQ=DAILY;FREQ=DAILY", "given twice"),
         ("FREQ=DAILY;BYWEEKNO=1", "BYWEEKNO"),
@@ -154,11 +154,11 @@ fn what_the_standard_forbids_is_refused() {
         ("FREQ=WEEKLY;BYDAY=2FR", "numbered BYDAY"),
         ("FREQ=YEARLY;BYWEEKNO=2;BYDAY=2FR", "numbered BYDAY"),
         ("FREQ=MONTHLY;BYSETPOS=1", "BYSETPOS needs"),
-        ("FREQ=MONTHLY;BYDAY=XX", "a weekday is one of"),
+        ("FREQ=MONTHLY;BYDAY=XX", "a weekday must be one of"),
         ("FREQ=MONTHLY;BYDAY=0FR", "BYDAY"),
         ("FREQ=MONTHLY;BYMONTHDAY=32", "BYMONTHDAY"),
         ("FREQ=DAILY;BYHOUR=24", "BYHOUR"),
-        ("FREQ=DAILY;X=1", "X is not a part"),
+        ("FREQ=DAILY;X=1", "X is not a known part"),
         ("FREQ=DAILY;", "NAME=value"),
     ] {
         let errors = rrule(&format!("DTSTART:20260101T000000Z\nRRULE:{rule}"), None).unwrap_err();

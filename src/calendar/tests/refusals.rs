@@ -45,36 +45,36 @@ const REFUSALS: [(&str, &str, &str); 15] = [
     (
         "0 9 * *",
         "cron_field_count",
-        "4 fields, expected five (minute hour day-of-month month day-of-week), six (a second \
-         in front) or seven (a year behind as well)",
+        "4 fields, expected five (minute hour day-of-month month day-of-week), six (seconds first) or seven (seconds \
+         first and year last)",
     ),
     (
         "45 12 * * TUE,THU *",
         "cron_syntax",
-        "month: \"TUE\" at character 11: no such name: write one of JAN FEB MAR APR MAY JUN \
-         JUL AUG SEP OCT NOV DEC (six fields: the first is the second)",
+        "month: \"TUE\" at character 11: no such name: write one of JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC (six \
+         fields: the first field is seconds)",
     ),
     (
         "0 9 * * 1\u{2013}5",
         "cron_character",
-        "character 10: U+2013 is a dash that is not -: write -",
+        "character 10: U+2013 is a typographic dash: write -",
     ),
     (
         "0\u{a0}9 * * *",
         "cron_character",
-        "character 2: U+00A0 is a blank that is not a plain one: write a plain blank",
+        "character 2: U+00A0 is a special space character: write an ordinary space",
     ),
     (
         "0 0 12 ? * 2-6",
         "dialect_ambiguous",
-        "day of week: \"2-6\" at character 12 stands beside ?, where Quartz counts from 1 = \
-         Sunday and Unix from 1 = Monday: name the dialect or write MON",
+        "day of week: \"2-6\" at character 12 is ambiguous in an expression with ?, because 1 is Sunday in Quartz and \
+         Monday in Unix cron: set the dialect, or write a name such as MON",
     ),
     (
         "cron(0 10 * * ? *)",
         "dialect_ambiguous",
-        "cron(…) is EventBridge notation, which counts weekdays from 1 = Sunday: name the \
-         dialect (eventbridge) or write five plain fields",
+        "cron(…) is EventBridge notation, which counts weekdays from 1 = Sunday: set dialect to eventbridge, or write \
+         five plain fields",
     ),
     (
         "@fortnightly",

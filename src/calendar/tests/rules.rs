@@ -507,7 +507,9 @@ fn an_interval_that_does_not_begin_at_its_start_says_where_it_begins() {
     let found = begin("2026-01-03T05:17:00Z");
     assert_eq!(found[0].code, "interval_phase");
     assert!(
-        found[0].detail.contains("the first is 2026-01-03T12:48:00"),
+        found[0]
+            .detail
+            .contains("the first run is at 2026-01-03T12:48:00"),
         "{found:?}"
     );
     assert!(begin("2026-01-03T12:48:00Z").is_empty());

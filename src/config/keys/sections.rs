@@ -54,7 +54,7 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         example: "\"peer-ca.pem\"",
-        range: "a file, relative to the working directory; all of [peer_tls] or nothing",
+        range: "a file, relative to the working directory; set all three keys of [peer_tls] or none",
         set: |c, v| text(v).map(|t| c.peer_ca_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.peer_ca_file.as_deref()),
         ..key(
@@ -68,7 +68,7 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         example: "\"peer.pem\"",
-        range: "a file, relative to the working directory; all of [peer_tls] or nothing",
+        range: "a file, relative to the working directory; set all three keys of [peer_tls] or none",
         set: |c, v| text(v).map(|t| c.peer_tls.certificate_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.peer_tls.certificate_file.as_deref()),
         ..key(
@@ -81,7 +81,7 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         example: "\"peer-key.pem\"",
-        range: "a file, relative to the working directory; all of [peer_tls] or nothing",
+        range: "a file, relative to the working directory; set all three keys of [peer_tls] or none",
         set: |c, v| text(v).map(|t| c.peer_tls.key_file = Some(PathBuf::from(t))),
         get: |c| path_of(c.peer_tls.key_file.as_deref()),
         ..key(

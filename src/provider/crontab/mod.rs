@@ -258,13 +258,13 @@ impl Crontab {
         }
         let root = fs::metadata(&self.directory)?.uid();
         if root != nix::unistd::geteuid().as_raw() {
-            return rejected("cron reads only files of root; run this provider as root");
+            return rejected("cron reads only files that root owns; run this provider as root");
         }
         let _lock = self.lock()?;
         if self.fence(&call.name)? > call.fence {
             return Ok(sent(
                 SendOutcome::Superseded,
-                "a later change has been made",
+                "a later change has already been made to this job, so this write is outdated",
             ));
         }
         let files = self.files()?;
@@ -279,7 +279,7 @@ impl Crontab {
         let home = homes.next();
         if let Some(twin) = homes.next() {
             return rejected(&format!(
-                "the job is there twice, also in {}; remove one by hand",
+                "the job is defined a second time in {}; remove one of them by hand",
                 twin.name
             ));
         }
@@ -300,7 +300,7 @@ impl Crontab {
         if Instant::now() >= deadline {
             return Ok(sent(
                 SendOutcome::Throttled,
-                "not written: send_deadline has passed",
+                "the cron file was not written, because send_deadline has passed",
             ));
         }
         self.replace(
@@ -344,7 +344,7 @@ fn checked(spec: &Json) -> Result<Spec, String> {
     let spec: Spec = spec.parse().map_err(|e| format!("spec: {e}"))?;
     if is_unknown(&spec.user) {
         return Err(format!(
-            "this host has no user {}; create it, or name another",
+            "this host has no user {}; create that user, or choose another one",
             spec.user
         ));
     }

@@ -84,7 +84,7 @@ fn a_line_is_adopted_disabled_and_deleted_where_it_stands() {
     assert!(
         host.put(&first.name, spec(), true)
             .unwrap_err()
-            .contains("share the settings")
+            .contains("also affect the other jobs")
     );
     let (marked, line) = (host.text("shared"), "1 2\t* * * root first\n");
     host.put(&first.name, Value::Null, false).unwrap();

@@ -185,7 +185,7 @@ impl Text {
                 );
             } else if old.is_none_or(|old| old.spec.env != spec.env) {
                 return Err(format!(
-                    "it would share the settings of {file} with other jobs; keep env as it is, or give the job a file of its own"
+                    "changing env would also affect the other jobs in {file}; keep env as it is, or give the job a file of its own"
                 ));
             }
             new.push(format!("{BEGIN}{}", serde_json::json!(marker)));
@@ -218,13 +218,13 @@ impl Text {
             .map(|job| (&job.spec, job.enabled));
         if is_broken || found != wanted {
             return Err(format!(
-                "cron would read it differently: write five time fields, one user, and a command of one line and at most {COMMAND_MAX} bytes, \
-                 without blanks around them; put anything longer into a script"
+                "cron would misread this job: write five time fields, one user, and a command of one line and at most \
+                 {COMMAND_MAX} bytes, without leading or trailing spaces; put anything longer into a script"
             ));
         }
         if !after.others(name).eq(self.others(name)) {
             return Err(format!(
-                "other jobs of {file} depend on a setting between its markers; move that setting by hand"
+                "other jobs in {file} depend on a variable that is set between this job's `# punctual` comment lines; move that variable out by hand"
             ));
         }
         Ok(after.whole)

@@ -38,7 +38,7 @@ impl PgCron {
         if self.connection.replace(' ', "").contains("password=")
             || user.is_some_and(|(user, _)| user.contains(':'))
         {
-            return Err("connection holds a password, which every user of this machine could see in the process list; use passfile=FILE".into());
+            return Err("connection contains a password, which every user of this machine could see in the process list; use passfile=FILE".into());
         }
         Ok(self)
     }
@@ -81,7 +81,7 @@ impl PgCron {
         let said = error_of(&output);
         Err(match sqlstate(&said) {
             "42501" | "3F000" | "42P01" => format!(
-                "{said}; connect to pg_cron's database, with the grants of docs/reference/providers.md"
+                "{said}; connect to pg_cron's database, with the grants listed in docs/reference/providers.md"
             ),
             _ => said,
         })
@@ -108,7 +108,7 @@ impl Adapter for PgCron {
                 )
                 .await?;
             serde_json::from_slice(&rows)
-                .map_err(|e| format!("the answer of psql cannot be read: {e}"))
+                .map_err(|e| format!("the output of psql cannot be read: {e}"))
         })
     }
 

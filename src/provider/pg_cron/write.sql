@@ -13,12 +13,12 @@ declare
   new_id bigint;
 begin
   if octet_length(job_name) > 63 then
-    raise 'pg_cron cuts names at 63 bytes; choose a shorter external_name' using errcode = '22001';
+    raise 'pg_cron truncates job names to 63 bytes; choose a shorter external_name' using errcode = '22001';
   end if;
   insert into punctual.jobs as j (name, fence) values (job_name, (mutation -> 'fence')::numeric)
     on conflict (username, name) do update set fence = excluded.fence where j.fence <= excluded.fence;
   if not found then
-    raise 'a later change has been made' using errcode = 'PU412';
+    raise 'a later change has already been made to this job, so this write is outdated' using errcode = 'PU412';
   end if;
 
   select * into present from cron.job
@@ -30,7 +30,7 @@ begin
       where jobid = present.jobid and status not in ('succeeded', 'failed')
         and runid = (select max(runid) from cron.job_run_details where jobid = present.jobid)
     ) then
-      raise 'the job is running, and pg_cron would cancel it; waiting for its end' using errcode = '55006';
+      raise 'the job is running, and pg_cron would cancel it; waiting for the run to finish' using errcode = '55006';
     end if;
     perform cron.unschedule(present.jobid);
   end if;

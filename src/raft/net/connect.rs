@@ -196,7 +196,7 @@ impl Shared {
         state.connection = None;
         if state.not_before.is_some_and(|at| Instant::now() < at) {
             return Err(PeerError::Unreachable(
-                "the last connection failed a moment ago".into(),
+                "the last connection to the other node failed a moment ago; waiting before the next attempt".into(),
             ));
         }
         let (shared, link, address) = (Arc::clone(self), Arc::clone(link), address.to_owned());
@@ -207,7 +207,7 @@ impl Shared {
         };
         let _ends_in_time = self.rt.spawn("peer handshake", Box::pin(connecting));
         let made = timeout_at(until, told).await.map_err(busy)?;
-        made.unwrap_or_else(|_| Err(PeerError::Unreachable("this node stops".into())))
+        made.unwrap_or_else(|_| Err(PeerError::Unreachable("this node is stopping".into())))
     }
 
     async fn connect(
@@ -324,7 +324,11 @@ impl Connection {
         };
         match timeout_at(until, self.queue.send(frame)).await {
             Ok(Ok(())) => guard.sent = true,
-            Ok(Err(_)) => return Err(PeerError::Unreachable("the connection broke".into())),
+            Ok(Err(_)) => {
+                return Err(PeerError::Unreachable(
+                    "the connection to the other node was lost".into(),
+                ));
+            }
             Err(_) => {
                 return Err(PeerError::Unreachable(
                     "too many messages are waiting to be sent to the other node".into(),
@@ -333,19 +337,25 @@ impl Connection {
         }
         // Broken between the two: the reader cleared the calls before this one was in.
         if self.is_broken() {
-            return Err(PeerError::Lost("the connection broke".into()));
+            return Err(PeerError::Lost(
+                "the connection to the other node was lost".into(),
+            ));
         }
         match timeout_at(until, answered).await {
             Ok(Ok(body)) => {
                 guard.sent = false;
                 Ok(body)
             }
-            Ok(Err(_)) => Err(PeerError::Lost("the connection broke".into())),
+            Ok(Err(_)) => Err(PeerError::Lost(
+                "the connection to the other node was lost".into(),
+            )),
             Err(_) => {
                 if self.heard.load(Ordering::Relaxed) == heard {
                     self.give_up();
                 }
-                Err(PeerError::Lost("the deadline passed".into()))
+                Err(PeerError::Lost(
+                    "the other node did not respond before the request's deadline".into(),
+                ))
             }
         }
     }

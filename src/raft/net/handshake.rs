@@ -79,9 +79,11 @@ impl Welcome {
                 "the other node uses another version of the peer protocol: upgrade one of the two nodes"
             }
             Self::Cluster => OTHER_CLUSTER,
-            Self::Node => "another node answers at this address: check node_id and the addresses",
+            Self::Node => {
+                "an unexpected node is listening at this address: check node_id and the addresses"
+            }
             Self::Replaced => LOST_ITS_DATA,
-            Self::Stranger => "the other node knows this node_id with another data directory",
+            Self::Stranger => "the other node has recorded another data directory for this node_id",
             Self::TooOld => "this node runs a version that is too old for the cluster",
             Self::TooOldHere => {
                 "the other node runs a version that is too old for the cluster: start it with the version of the other nodes"
@@ -227,7 +229,7 @@ impl Answer {
     }
 
     fn decode(said: &[u8]) -> Result<Self, Fault> {
-        let mut r = Reader::new(Bytes::copy_from_slice(said), "answer to a handshake");
+        let mut r = Reader::new(Bytes::copy_from_slice(said), "response to a handshake");
         let byte = r.u8()?;
         let welcome = ALL.into_iter().find(|welcome| *welcome as u8 == byte);
         Ok(Self {
@@ -258,7 +260,7 @@ pub(super) async fn call<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let broken = |error: io::Error| format!("the handshake broke: {error}");
+    let broken = |error: io::Error| format!("the handshake with the other node failed: {error}");
     let hello = hello.encode();
     say(stream, &hello).await.map_err(broken)?;
     let first = stream.read_u8().await.map_err(broken)?;

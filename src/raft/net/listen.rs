@@ -90,7 +90,7 @@ async fn accept(socket: TcpListener, listener: Arc<Listener>) {
         let stream = match socket.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a peer connection could not be accepted");
+                tracing::warn!(%error, "cannot accept a connection from another node");
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -154,7 +154,7 @@ async fn secured(socket: TcpStream, own: &Presence) -> Option<Stream> {
     if let Err(error) = &secured
         && error.kind() == ErrorKind::InvalidData
     {
-        tracing::warn!(%from, "refused a peer connection: {}", tls_failed(error));
+        tracing::warn!(%from, "rejected a connection from another node: {}", tls_failed(error));
     }
     secured.ok()
 }

@@ -39,7 +39,10 @@ impl Presence {
             Ok(call) => call,
             Err(why) => {
                 let why = why?;
-                tracing::warn!("refused a peer connection: {}", why.to_listener());
+                tracing::warn!(
+                    "rejected a connection from another node: {}",
+                    why.to_listener()
+                );
                 let _caller_gone = say(stream, &[why as u8]).await;
                 return None;
             }
@@ -57,7 +60,11 @@ impl Presence {
             }
         };
         let (from, cluster) = (hello.from, &hello.cluster);
-        tracing::warn!(from, cluster, "refused a peer connection: {why}");
+        tracing::warn!(
+            from,
+            cluster,
+            "rejected a connection from another node: {why}"
+        );
         None
     }
 

@@ -19,7 +19,7 @@ use punctual_base::text::{self, MARK};
 pub(super) const PROOF: usize = 32;
 /// Letters of a secret. A short one could be guessed from a recorded handshake.
 const LETTERS: std::ops::RangeInclusive<usize> = 32..=256;
-const HOW: &str = "make one with: openssl rand -hex 32";
+const HOW: &str = "generate one with: openssl rand -hex 32";
 
 /// Who proves: a proof of one side is of no use to the other.
 #[derive(Clone, Copy, Debug)]

@@ -338,7 +338,9 @@ impl<'a> Machine<'a> {
             ResourceAction::Undo
                 if row.source.is_none() || row.operation.purpose != StepPurpose::Move =>
             {
-                return unfit("no move of it is under way; roll a finished one back");
+                return unfit(
+                    "the job is not being moved; to reverse a finished move, use `punctual rollback`",
+                );
             }
             ResourceAction::Undo => {
                 (row.quarantine, row.operation.wants_undo) = (None, true);
@@ -348,7 +350,7 @@ impl<'a> Machine<'a> {
             }
             ResourceAction::Abandon if row.operation.ended == Some(StepStatus::Succeeded) => {
                 return unfit(
-                    "its operation has succeeded; to stop managing it, set orphan and prune it",
+                    "the job's operation has already succeeded, so there is nothing to abandon; to stop managing the job, set `orphan: true` and prune it",
                 );
             }
             ResourceAction::Abandon => self.abandon(),

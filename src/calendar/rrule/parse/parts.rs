@@ -41,9 +41,9 @@ impl Parts {
         };
         let mut seen: Vec<String> = Vec::new();
         for part in text.split(';') {
-            let (name, value) = part
-                .split_once('=')
-                .ok_or_else(|| refuse("a part of the rule is NAME=value, such as FREQ=DAILY"))?;
+            let (name, value) = part.split_once('=').ok_or_else(|| {
+                refuse("each part of the RRULE must have the form NAME=value, such as FREQ=DAILY")
+            })?;
             let name = name.to_ascii_uppercase();
             if seen.contains(&name) {
                 return Err(refuse(format!("{} is given twice: keep one", shown(&name))));
@@ -74,7 +74,12 @@ impl Parts {
             "BYDAY" => self.weekdays = value.split(',').map(by_day).collect::<Result<_, _>>()?,
             "WKST" => self.week_starts_on = by_day(value)?.weekday,
             "BYEASTER" | "RSCALE" | "SKIP" => return Err(Notation::RruleExtension.refuse(POINTER)),
-            _ => return Err(refuse(format!("{} is not a part of a rule", shown(name)))),
+            _ => {
+                return Err(refuse(format!(
+                    "{} is not a known part of an RRULE",
+                    shown(name)
+                )));
+            }
         }
         Ok(())
     }
@@ -83,19 +88,19 @@ impl Parts {
     fn check(&self, freq: Freq) -> Result<(), RuleError> {
         let numbered = self.weekdays.iter().any(|d| d.nth != 0);
         let wrong = if self.count.is_some() && self.until.is_some() {
-            "COUNT and UNTIL exclude each other: keep one"
+            "COUNT and UNTIL cannot be combined: keep one"
         } else if !self.weeks.is_empty() && freq != Freq::Yearly {
             "BYWEEKNO needs FREQ=YEARLY"
         } else if !self.year_days.is_empty()
             && matches!(freq, Freq::Daily | Freq::Weekly | Freq::Monthly)
         {
-            "BYYEARDAY does not go with FREQ=DAILY, WEEKLY or MONTHLY"
+            "BYYEARDAY cannot be combined with FREQ=DAILY, WEEKLY or MONTHLY"
         } else if !self.month_days.is_empty() && freq == Freq::Weekly {
-            "BYMONTHDAY does not go with FREQ=WEEKLY"
+            "BYMONTHDAY cannot be combined with FREQ=WEEKLY"
         } else if numbered && !matches!(freq, Freq::Monthly | Freq::Yearly) {
             "a numbered BYDAY, such as 2FR, needs FREQ=MONTHLY or YEARLY"
         } else if numbered && !self.weeks.is_empty() {
-            "a numbered BYDAY does not go with BYWEEKNO"
+            "a numbered BYDAY cannot be combined with BYWEEKNO"
         } else if !self.positions.is_empty() && !self.has_other_list() {
             "BYSETPOS needs another BY… part to choose from"
         } else {
@@ -238,7 +243,7 @@ fn freq(value: &str) -> Result<Freq, RuleError> {
         "SECONDLY" => Freq::Secondly,
         _ => {
             return Err(refuse(
-                "FREQ is one of YEARLY, MONTHLY, WEEKLY, DAILY, HOURLY, MINUTELY, SECONDLY",
+                "FREQ must be one of YEARLY, MONTHLY, WEEKLY, DAILY, HOURLY, MINUTELY, SECONDLY",
             ));
         }
     })
@@ -249,7 +254,7 @@ fn number(name: &str, text: &str, min: i64, max: i64) -> Result<i64, RuleError> 
     match text.parse() {
         Ok(n) if plain && (min..=max).contains(&n) => Ok(n),
         _ => Err(refuse(format!(
-            "{name} is a whole number from {min} to {max}"
+            "{name} must be a whole number from {min} to {max}"
         ))),
     }
 }
@@ -273,7 +278,7 @@ fn list(name: &str, text: &str, min: i64, max: i64, signed: bool) -> Result<Vec<
 fn by_day(text: &str) -> Result<ByDay, RuleError> {
     let bad = || {
         refuse(
-            "a weekday is one of MO TU WE TH FR SA SU, with a number from 1 to 53 before it at most",
+            "a weekday must be one of MO TU WE TH FR SA SU, optionally preceded by a number from 1 to 53",
         )
     };
     let split = text.len().checked_sub(2).ok_or_else(bad)?;
