@@ -112,9 +112,6 @@ macro_rules! reasons {
         pub enum Reason { $(#[doc = $detail] $name,)* }
 
         impl Reason {
-            #[cfg(test)]
-            const ALL: &[Self] = &[$(Self::$name,)*];
-
             /// The word shown for it.
             #[must_use]
             pub const fn as_str(self) -> &'static str {

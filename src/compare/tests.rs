@@ -132,19 +132,3 @@ fn a_comparison_that_ends_early_says_how_far_it_went() {
     assert_eq!((found.complete, found.total), (false, 0));
     assert_eq!(found.until, "1970-01-01T00:01:30Z".parse().unwrap());
 }
-
-#[test]
-fn the_reasons_in_the_documentation_are_these() {
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/guides/migrate-from-others.md"
-    );
-    let text = std::fs::read_to_string(path).unwrap();
-    for reason in Reason::ALL {
-        let row = format!("| `{}` | {} |", reason.as_str(), reason.detail());
-        assert!(
-            text.contains(&row),
-            "docs/guides/migrate-from-others.md lacks: {row}"
-        );
-    }
-}

@@ -1,11 +1,22 @@
-//! Checks every example in the tables of `docs/reference/schedules.md`.
+//! Checks every example in the tables of `docs/reference/schedules.md`, and the further rows in `more_examples.txt`.
 
 use super::*;
 use punctual_base::rule::{DayMatch, Dialect, DstGap, DstOverlap};
 
-/// The rows of the table that begins with the given header cells, code marks taken off.
+/// The rows of the page's table with these header cells, followed by the further examples for that table.
 fn table(header: &[&str]) -> Vec<Vec<String>> {
-    let text = include_str!("../../../docs/reference/schedules.md");
+    let mut found = rows(include_str!("../../../docs/reference/schedules.md"), header);
+    assert!(
+        found.len() > 3,
+        "docs/reference/schedules.md has no table {header:?}"
+    );
+    found.extend(rows(include_str!("more_examples.txt"), header));
+    assert!(found.iter().all(|row| row.len() == header.len()));
+    found
+}
+
+/// The rows of the table in `text` that has these header cells, without code marks.
+fn rows(text: &str, header: &[&str]) -> Vec<Vec<String>> {
     let cells = |line: &str| -> Vec<String> {
         let inner = line.trim().trim_start_matches('|').trim_end_matches('|');
         inner
@@ -13,18 +24,12 @@ fn table(header: &[&str]) -> Vec<Vec<String>> {
             .map(|c| c.trim().trim_matches('`').to_owned())
             .collect()
     };
-    let mut lines = text.lines().skip_while(|l| cells(l) != header);
-    assert!(
-        lines.next().is_some(),
-        "docs/reference/schedules.md has no table {header:?}"
-    );
-    let rows: Vec<_> = lines
-        .skip(1)
+    text.lines()
+        .skip_while(|l| cells(l) != header)
+        .skip(2)
         .take_while(|l| l.starts_with('|'))
         .map(cells)
-        .collect();
-    assert!(rows.len() > 3 && rows.iter().all(|r| r.len() == header.len()));
-    rows
+        .collect()
 }
 
 #[test]
