@@ -47,7 +47,7 @@ impl ListQuery {
             None | Some("basic") => false,
             Some("full") => true,
             Some(other) => {
-                let detail = format!("{other:?} is neither basic nor full");
+                let detail = format!("{other:?} is not valid; use basic or full");
                 return Err(Error::parameter("query:view", detail));
             }
         };

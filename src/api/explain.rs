@@ -87,7 +87,9 @@ impl<'a> Sight<'a> {
             }
             Hold::Full { limit, used, until } => {
                 let more = match gate {
-                    _ if used < limit => " (the rest is reserved for work with key_slots)",
+                    _ if used < limit => {
+                        " (the remaining slots are reserved for an execution that needs several)"
+                    }
                     Gate::QueueKeyLimit => " (max_leased_per_key of its queue)",
                     _ if Gate::THROTTLES.contains(&gate) => " (its throttle)",
                     _ => "",
@@ -210,9 +212,12 @@ fn shut_by(gate: &str, what: &str, pause: &PauseInfo, is_told: bool) -> wire::Ex
 /// A brake that lets the next one go `at`.
 fn braked(gate: Gate, what: &str, brake: &Brake, at: Timestamp) -> wire::ExplainedGate {
     let how = match (brake.state(), brake.rate()) {
-        (BrakeState::Opening, Some(rate)) => format!("is opening, at {} a second", rate.count),
+        (BrakeState::Opening, Some(rate)) => format!(
+            "is reopening, and allows {} executions per second",
+            rate.count
+        ),
         _ if brake.spec.is_manual => "was engaged by hand".to_owned(),
-        _ => "is engaged until a probe succeeds".to_owned(),
+        _ => "is engaged until a trial execution succeeds".to_owned(),
     };
     let detail = format!(
         "the circuit breaker of {what} {how}; the next execution can start at {}",

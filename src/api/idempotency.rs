@@ -154,7 +154,7 @@ fn conflict(record: &IdempotencyRecord, until: Timestamp) -> Error {
         _ => (format!("log index {index}"), None),
     };
     let detail = format!(
-        "the Idempotency-Key was already used with a different body, which was answered with {answer}; the key is kept until \
+        "the Idempotency-Key was already used with a different body, whose response was {answer}; the key is kept until \
          {until}; use a new key for a new request"
     );
     Error {

@@ -104,7 +104,7 @@ impl Issues {
     /// As [`Issues::finish`].
     pub fn finish_with<T>(self, made: Option<T>) -> Result<T, Error> {
         self.finish()?;
-        made.ok_or_else(|| Error::new(Code::Internal, "a value without issues is missing"))
+        made.ok_or_else(|| Error::new(Code::Internal, "a field passed validation but has no value"))
     }
 
     /// `value`, noted when outside `bound`.

@@ -57,7 +57,7 @@ punctual_leader::metrics! {
             => "Page beyond 0.5 s in either direction (`max_clock_skew`). Check time synchronisation on the node that differs.";
         StateDiffers: Gauge "peer_state_differs" Count ["node"]
             "1 if a member's state hash differs from this node's. Absent until both have hashed the same log index."
-            => "Page on 1, and replace the node that stops. If none stops, neither state has a majority.";
+            => "Page on 1. A node whose state differs from the majority's stops itself; replace it. If no node stops, there is no majority: compare the nodes with `punctual store verify --peer`.";
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
             "Time until the first of this node's certificates expires. Negative after expiry, and absent without TLS."
             => "Page below 1,209,600 (two weeks). Replace the certificate file; no restart is needed.";
@@ -88,7 +88,7 @@ punctual_leader::metrics! {
         Executions: Gauge "executions" Count ["queue" "state"]
             "Open executions, by queue and state. `parked` executions are waiting for their concurrency key.";
         Backlog: Gauge "queue_backlog" Count ["queue"]
-            "Running plus ready executions, for scaling workers. Leaves out those that a pause or `max_leased` of the queue or tenant holds back.";
+            "Running plus ready executions, for scaling workers. Executions that are blocked by a pause, or by `max_leased` of the queue or tenant, are not counted.";
         Brakes: Gauge "brakes" Count ["scope" "state"]
             "Circuit breakers, by scope and state (`released`, `engaged` or `opening`)."
             => "Page if one is engaged for longer than your jobs can wait: a service that they need is down. `punctual brake list` shows which.";

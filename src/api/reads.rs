@@ -165,7 +165,7 @@ fn long_retries(spec: &ScheduleSpec, rule: &Compiled, next: Timestamp) -> Option
     is_long.then(|| wire::Warning {
         code: "retries_outlast_period".to_owned(),
         detail: format!(
-            "while a failed execution is retried, the overlap policy keeps the next ones from running: lower \
+            "while a failed execution is being retried, the overlap policy prevents the schedule's next runs: lower \
              retry.max_attempts, or set retry.max_elapsed to {}",
             duration::format(period)
         ),

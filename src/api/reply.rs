@@ -187,7 +187,7 @@ impl Reply {
 
 /// An answer that does not serialise.
 pub(crate) fn unwritable(error: &serde_json::Error) -> Error {
-    let detail = format!("the answer does not serialise: {error}");
+    let detail = format!("the response cannot be serialised: {error}");
     Error::new(Code::Internal, detail)
 }
 

@@ -181,7 +181,9 @@ pub async fn serve(
         .await
         .is_err()
     {
-        tracing::info!("some requests did not end in time; their connections are closed");
+        tracing::info!(
+            "some requests did not finish before the shutdown timeout; closing their connections"
+        );
     }
 }
 
@@ -238,7 +240,7 @@ fn connection(
         };
         tokio::select! {
             biased;
-            () = opened.until_cut() => tracing::debug!("closed a connection to make room for new ones"),
+            () = opened.until_cut() => tracing::debug!("the connection limit is reached; closed a connection so that new ones can be accepted"),
             () = serving => {}
         }
     }
@@ -296,7 +298,7 @@ where
         .header_read_timeout(None)
         .max_buf_size(punctual_base::width::to_usize(HEAD_BYTES.into()));
     if let Err(error) = watcher.watch(builder.serve_connection(io, service)).await {
-        tracing::debug!(%error, "a connection ended");
+        tracing::debug!(%error, "an API connection ended with an error");
     }
 }
 

@@ -166,8 +166,8 @@ impl Tls {
         let end = self.ends_at().filter(|end| *end < now.plus(LATE))?;
         let file = self.files.certificate.display();
         let (does, then) = match end < now {
-            true => ("ran out", "is refused"),
-            false => ("runs out", "is refused then"),
+            true => ("expired", "is rejected by clients"),
+            false => ("expires", "will then be rejected by clients"),
         };
         Some(format!(
             "the certificate in {file}, or one in its chain, {does} at {end}, and {then}: replace it"

@@ -5,27 +5,27 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// One change by a person, or by the server on a person's behalf.
+/// An entry in the audit log: one change that a user made, or that the server made for a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct AuditRecord {
-    /// When it was done, on the cluster's clock.
+    /// When the change was made, by the cluster's clock.
     pub at: Instant,
-    /// The `X-Log-Index` of the write.
+    /// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
     pub log_index: u64,
-    /// Who: a name, `anonymous`, or `leader` for the server itself.
+    /// Who made the change: a token or user name, `anonymous`, or `leader` for the server itself.
     pub actor: String,
     /// What was done: object and verb, such as `schedule.pause`.
     pub action: String,
-    /// Kind of the object: the first half of `action`.
+    /// The type of the object, which is the first part of `action`.
     pub object: String,
-    /// Owner of the object, or the tenant itself; `null`: it belongs to none.
+    /// The tenant that owns the object, or is the object. `null` if the object belongs to no tenant.
     pub tenant: Option<String>,
     /// Name of the object.
     pub id: String,
-    /// Why, in their words; `null`: they gave none.
+    /// The reason that the user gave, or `null`.
     pub reason: Option<String>,
-    /// Id of the request, for support.
+    /// Id of the request, for finding it in logs and audit records.
     pub request_id: Option<String>,
 }
 
@@ -33,15 +33,15 @@ pub struct AuditRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct AuditLink {
-    /// Its number, from 1; `null`: a record that is in no link, or only a problem.
+    /// The link's position in the chain, from 1. `null` if this item holds records outside the chain, or only reports a problem.
     pub link: Option<u64>,
-    /// The `X-Log-Index` of the write.
+    /// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
     pub log_index: u64,
-    /// Hash of the link before it.
+    /// Hash of the previous link.
     pub previous: Option<String>,
     /// SHA-256 over `previous`, `link`, `log_index` and the records, in hexadecimal digits.
     pub hash: Option<String>,
-    /// In the order in which they are hashed.
+    /// The audit records, in the order in which they are hashed.
     pub records: Vec<LinkedRecord>,
     /// The integrity problem that the responding node found here; `null` if there is none.
     pub problem: Option<String>,
@@ -51,9 +51,9 @@ pub struct AuditLink {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LinkedRecord {
-    /// When it was done, on the cluster's clock.
+    /// When the change was made, by the cluster's clock.
     pub at: Instant,
-    /// Who did it.
+    /// Who made the change.
     pub actor: String,
     /// Object and verb, such as `schedule.pause`.
     pub action: String,

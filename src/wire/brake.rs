@@ -18,7 +18,7 @@ pub struct Brake {
     /// Number of recent attempts to evaluate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<u32>,
-    /// Time between two probes.
+    /// Time between two probes, the single trial attempts that an engaged circuit breaker lets through.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub probe_every: Option<Span>,
     /// Shortest time from the first probe that succeeds to full speed.
@@ -37,13 +37,13 @@ pub struct Brake {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct BrakeStatus {
-    /// What it watches: `queue`, `kind` or `key`.
+    /// The type of object that the circuit breaker protects: `queue`, `kind` or `key`.
     pub scope: String,
     /// Name of the object; `tenant/key` for a concurrency key.
     pub name: String,
     /// Whether the circuit breaker is released, engaged or opening.
     pub state: BrakeState,
-    /// When it last engaged; `null`: it is released.
+    /// When the circuit breaker last engaged. `null` if it is released.
     pub since: Option<Instant>,
     /// Number of failures among recent attempts. The count restarts when the state becomes `opening`.
     pub failed: u32,

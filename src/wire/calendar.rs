@@ -7,33 +7,34 @@ use utoipa::ToSchema;
 
 use crate::Instant;
 
-/// Local dates on which the schedules that name it do not fire. Dates override rules; including overrides excluding.
+/// A list of local dates on which the schedules that use it do not fire. Single dates take precedence over rules, and included
+/// days over excluded days.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Calendar {
-    /// Its name; in a request, that of the path.
+    /// The calendar's name. In a request, it must match the name in the path.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub calendar: Option<String>,
-    /// Free text for people.
+    /// A human-readable description.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// Days of every year: day, month and weekday as in cron (`25 DEC *`, `* * SAT,SUN`), or `easter+1`.
+    /// Days to exclude in every year. Write day, month and weekday as in cron (`25 DEC *`, `* * SAT,SUN`), or `easter+1`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exclude_rules: Option<Vec<String>>,
     /// Exceptions from `exclude_rules`, written in the same way.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_rules: Option<Vec<String>>,
-    /// Single dates without occurrences, as `2026-12-24`.
+    /// Single dates to exclude, such as `2026-12-24`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exclude_dates: Option<Vec<String>>,
-    /// Single dates that are not excluded, whatever the rest says.
+    /// Single dates that are never excluded, even if another field excludes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub include_dates: Option<Vec<String>>,
-    /// Counts the changes of its definition, from 1.
+    /// Version of the calendar's definition, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(read_only)]
     pub generation: Option<u64>,
-    /// Its ETag; checked if a request has it.
+    /// The calendar's ETag. If a request includes it, the change applies only if the revision still matches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
     /// Set by the server; ignored in requests.
@@ -48,9 +49,9 @@ pub struct Calendar {
 pub struct CalendarStatus {
     /// When this definition was written.
     pub updated_at: Instant,
-    /// How many schedules name the calendar now.
+    /// Number of schedules that use the calendar.
     pub schedules: u64,
-    /// Some of them may still show times of an earlier definition.
+    /// Whether the schedules' times are still being recomputed after the last change to the calendar.
     pub replanning: bool,
     /// In a dry run: the schedules whose times would change.
     pub moves: Option<Moves>,
@@ -60,7 +61,7 @@ pub struct CalendarStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PutTzdata {
-    /// Its name, such as `2026f`.
+    /// The name of the release, such as `2026f`.
     #[schema(required)]
     pub release: String,
     /// TZif files in base64, by the names of their zones. A zone that is left out stays as it is.
@@ -68,31 +69,31 @@ pub struct PutTzdata {
     pub zones: BTreeMap<String, String>,
 }
 
-/// The zone data that the cluster plans with.
+/// The time zone data that the cluster uses to compute the times of schedules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Tzdata {
     /// Name of the active release.
     pub release: String,
-    /// How many time zones it has, aliases included.
+    /// Number of time zones in the release, including aliases.
     pub zones: u64,
     /// When the release was activated; `null` if the cluster still uses the release built into the binary.
     pub activated_at: Option<Instant>,
     /// The release built into the responding node's binary.
     pub bundled: String,
-    /// Some schedules may still show times of the former release.
+    /// Whether the schedules' times are still being recomputed after the release was activated.
     pub replanning: bool,
     /// In a dry run: the schedules whose times would change.
     pub moves: Option<Moves>,
 }
 
-/// Schedules that a change would make fire at other times within a year.
+/// The schedules whose times within the next year would be different after a change to a calendar or to time zone data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Moves {
-    /// By tenant, then by name.
+    /// The affected schedules, sorted by tenant and name.
     pub items: Vec<Move>,
-    /// Not all schedules were examined: repeat the dry run with this as `cursor`.
+    /// Set if not all schedules were examined. To continue, repeat the dry run with this value as `cursor`.
     pub next_cursor: Option<String>,
 }
 
@@ -104,8 +105,8 @@ pub struct Move {
     pub tenant: String,
     /// Name of the schedule.
     pub schedule_id: String,
-    /// Its nominal time without the change; `null`: there is none.
+    /// The scheduled time without the change. `null` if there would be no run.
     pub before: Option<Instant>,
-    /// Its nominal time with the change; `null`: there is none.
+    /// The scheduled time with the change. `null` if there would be no run.
     pub after: Option<Instant>,
 }

@@ -61,14 +61,14 @@ pub struct Channel {
     pub status: Option<ChannelStatus>,
 }
 
-/// Whether a channel delivers.
+/// Whether a channel's notifications are being delivered.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ChannelStatus {
     /// When the channel last delivered a message.
     pub delivered_at: Option<Instant>,
-    /// Since when deliveries fail. `null`: the latest attempt did not fail.
+    /// When deliveries started to fail. `null` if the latest attempt did not fail.
     pub failing_since: Option<Instant>,
     /// The latest error, while deliveries fail.
     pub error: Option<String>,

@@ -9,7 +9,7 @@ use crate::{Instant, Paused, Span};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Cluster {
-    /// Id of the node that answered.
+    /// Id of the responding node.
     pub node: u64,
     /// The node's Punctual version.
     pub version: String,
@@ -17,31 +17,31 @@ pub struct Cluster {
     pub feature_level: u16,
     /// Id of the leader, as far as the node knows.
     pub leader: Option<u64>,
-    /// Raft term: grows with every election.
+    /// The Raft term, a number that increases with every election.
     pub term: u64,
     /// Whether the leader is ready to fire schedules and grant leases.
     pub in_office: Option<bool>,
     /// The members of the cluster.
     pub members: Vec<Member>,
-    /// A change of members is under way.
+    /// Whether a membership change is in progress.
     pub joint: bool,
     /// Last index in this node's log.
     pub last_log_index: Option<u64>,
-    /// Last index known to be committed.
+    /// The last Raft log index that this node knows to be committed.
     pub committed_index: Option<u64>,
-    /// Last index applied here.
+    /// The last Raft log index that this node has applied.
     pub applied_index: Option<u64>,
-    /// Last index of the snapshot kept for sending.
+    /// The last Raft log index that this node's snapshot includes.
     pub snapshot_index: Option<u64>,
     /// Last index purged from the log.
     pub purged_index: Option<u64>,
-    /// Milliseconds since a majority last confirmed the leader (on the leader).
+    /// Milliseconds since a majority of the nodes last confirmed the leader. Only the leader reports it.
     pub quorum_ack_age_ms: Option<u64>,
-    /// Zone data release used for planning.
+    /// The release of the IANA time zone database that schedules use.
     pub tzdata: Option<String>,
-    /// The cluster's pause.
+    /// Who paused the whole cluster, when and why. `null` if it is not paused.
     pub paused: Option<Paused>,
-    /// Time of the replicated state on this node; `null` until somebody uses the cluster.
+    /// The timestamp of the last write that this node applied. `null` until the cluster is first used.
     pub log_time: Option<Instant>,
     /// The leader's clock, when this node leads.
     pub clock: Option<LeaderClock>,
@@ -76,20 +76,20 @@ pub struct ClusterLimits {
     pub tenants: u64,
     /// How many queues there are.
     pub queues: u64,
-    /// Schedules, completed ones too.
+    /// Number of schedules, including completed ones.
     pub schedules: u64,
-    /// Executions that are not final.
+    /// Number of executions that have not finished.
     pub open_executions: u64,
-    /// Leases that are live now.
+    /// Number of executions that workers are running.
     pub leased: u64,
 }
 
 /// One metric of the leader.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Figure {
-    /// Its name, as in `/metrics` without the prefix, with its labels.
+    /// The metric's name and labels, as in `/metrics` but without the prefix.
     pub name: String,
-    /// Its value, in the unit that its name says.
+    /// The metric's value, in the unit that its name ends with.
     pub value: f64,
 }
 
@@ -99,15 +99,15 @@ pub struct Figure {
 pub struct Member {
     /// The node's id: its `node_id`, or an id generated when it replaced a lost disk.
     pub node: u64,
-    /// The `node_id` in its configuration.
+    /// The `node_id` in the node's configuration.
     pub name: u64,
-    /// Host and port of its peer listener.
+    /// The host and port on which the node listens for other nodes.
     pub peer: String,
-    /// Base URL of its API.
+    /// Base URL of the node's API.
     pub api: String,
-    /// It votes, and counts for a majority.
+    /// Whether the node votes in elections and counts towards the majority.
     pub voter: bool,
-    /// It leads, as far as the responding node knows.
+    /// Whether the node is the leader, as far as the responding node knows.
     pub leader: bool,
     /// Last log index known to be replicated to this node. Only the leader reports it.
     pub replicated_index: Option<u64>,
@@ -117,37 +117,37 @@ pub struct Member {
     pub feature_level: Option<u16>,
 }
 
-/// Request body of `POST /v1/cluster/members`: an empty node joins.
+/// Request body of `POST /v1/cluster/members`, which adds an empty node to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct AddMember {
-    /// Its `node_id`; never one that was used before.
+    /// The new node's `node_id`. It must never have been used in this cluster.
     #[schema(required)]
     pub node: u64,
-    /// Host and port of its peer listener, such as `10.0.0.4:7170`.
+    /// The host and port on which the new node listens for other nodes, such as `10.0.0.4:7170`.
     #[schema(required)]
     pub peer: String,
-    /// Base URL of its API, such as `http://10.0.0.4:7070`.
+    /// Base URL of the new node's API, such as `http://10.0.0.4:7070`.
     #[schema(required)]
     pub api: String,
-    /// Make it a voter as soon as it has the log; `false`: it stays a learner.
+    /// Whether the node becomes a voter once it has copied the log. With `false`, it stays a non-voting learner.
     pub voter: Option<bool>,
 }
 
-/// Request body of `:transfer-leadership`: which node shall lead.
+/// Request body of `:transfer-leadership`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TransferLeadership {
-    /// Id of the voter that shall lead; `null`: the most advanced one.
+    /// Id of the voter that should become the leader. With `null`, the most up-to-date voter is chosen.
     pub to: Option<u64>,
 }
 
-/// Response body of `:transfer-leadership`: who leads now.
+/// Response body of `:transfer-leadership`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Transferred {
-    /// Another node leads now.
+    /// Whether another node is now the leader.
     pub transferred: bool,
-    /// Who leads, as far as the responding node knows.
+    /// Id of the leader, as far as the responding node knows.
     #[serde(default)]
     pub leader: Option<u64>,
 }
@@ -155,7 +155,7 @@ pub struct Transferred {
 /// Response body of `/healthz` and `/readyz`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
-    /// `ok`, or why not.
+    /// `ok` if all checks passed, otherwise a word for the problem.
     pub status: String,
     /// The checks that were run.
     #[serde(default)]
@@ -188,7 +188,7 @@ pub struct AdvanceClock {
 /// Response body of `POST /v1/dev/clock:advance`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClockNow {
-    /// What the clock shows now.
+    /// The manual clock's new time.
     pub now: Instant,
     /// The part of `by` that remains if `until_idle` did not finish within one request. Send it as `by` in the next request.
     pub left_ms: u64,

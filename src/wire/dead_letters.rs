@@ -19,19 +19,19 @@ pub struct DeadLetterGroup {
     pub message: Option<String>,
     /// Number of dead letters in the group.
     pub count: u64,
-    /// When the first of them ended.
+    /// When the group's earliest dead letter failed.
     pub first_at: Option<Instant>,
-    /// When the latest of them ended.
+    /// When the group's latest dead letter failed.
     pub last_at: Option<Instant>,
     /// Number of dead letters since `recent_since`.
     pub recent_count: u64,
-    /// Start of the latest run of dead letters without a gap of more than an hour.
+    /// Start of the latest series of failures. A gap of more than an hour starts a new series.
     pub recent_since: Option<Instant>,
     /// The dead letters' queue; `null` for the all-zero group.
     pub queue: Option<String>,
-    /// Kind of the latest one.
+    /// The job kind of the group's latest dead letter.
     pub kind: Option<String>,
-    /// Id of the latest one; `null`: it was discarded.
+    /// Id of the group's latest dead letter. `null` if that one was discarded.
     pub execution_id: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub struct DeadLetterChoice {
 /// The result for one dead letter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetterResult {
-    /// Id as it was sent.
+    /// The dead letter's id, from the request.
     pub execution_id: String,
     /// Id of the replay; `null` after a discard, an error or a dry run.
     pub replayed_as: Option<String>,
@@ -74,7 +74,7 @@ pub struct DeadLetterResult {
 /// Response body of `dead-letters:replay` and `:discard`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct DeadLetterResults {
-    /// One for each id, in request order.
+    /// One result for each id, in request order.
     pub items: Vec<DeadLetterResult>,
     /// The operation that was started for a filter.
     pub operation: Option<Operation>,

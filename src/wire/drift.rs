@@ -15,35 +15,35 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ResourceHealth {
-    /// Kind and name, such as `Schedule/billing/close-day`.
+    /// The resource's kind and name, such as `Schedule/billing/close-day`.
     pub resource: String,
-    /// The collection that manages it.
+    /// The collection (named set of manifests) that manages the resource.
     pub collection: String,
-    /// Where its manifest wants it.
+    /// The provider (external scheduler) that the manifest names.
     pub provider: String,
     /// The desired version.
     pub version: u64,
     /// SHA-256 of the desired state.
     pub spec_hash: String,
-    /// Who applied that version.
+    /// Who applied the desired version, and when.
     pub updated: Attribution,
     /// The overall sync state.
     pub sync: SyncState,
     /// What was last seen at the provider; `null` for this scheduler's own objects.
     pub observed: Option<ReconciliationCheckpoint>,
-    /// It was observed within three scan periods.
+    /// Whether the job was read at its provider within the last three scan periods.
     pub fresh: bool,
-    /// How it differs.
+    /// How the resource differs from its manifest.
     pub drift: Option<Drift>,
-    /// Its latest operation.
+    /// The latest operation on the resource, such as an update, repair or move.
     pub operation: Option<ResourceOperation>,
     /// Why the resource is quarantined. No requests are sent for a quarantined resource.
     pub quarantine: Option<QuarantineCause>,
-    /// Nothing is sent for it until then.
+    /// If the resource is paused: the time until which Punctual does not write to it.
     pub paused_until: Option<Instant>,
-    /// Automatic repairs in the last hour.
+    /// Number of automatic repairs in the last hour.
     pub flaps: u64,
-    /// What to do; `null`: nothing.
+    /// The action that an operator should take. `null` if none is needed.
     pub action: Option<String>,
 }
 
@@ -60,99 +60,99 @@ impl ResourceHealth {
     }
 }
 
-/// What is known of a job at its provider.
+/// The last known state of an external job at its provider.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReconciliationCheckpoint {
-    /// The id of its resource.
+    /// The id of the managed resource.
     pub resource_id: String,
-    /// Where it is observed.
+    /// The provider at which the job was read.
     pub provider: String,
-    /// Its name there.
+    /// The job's name at the provider.
     pub external_name: String,
-    /// The version that was last verified; 0: none.
+    /// The last version of the manifest that the job was seen to match. 0 if there is none.
     pub observed_version: u64,
-    /// SHA-256 of what was seen; `null`: no job.
+    /// SHA-256 of the job as it was last read. `null` if the job did not exist.
     pub observed_hash: Option<String>,
-    /// When it was last seen, alone or by a complete scan.
+    /// When the job was last read, either on its own or in a complete scan.
     pub updated_at: Option<Instant>,
     /// Version of the adapter that observed the job.
     pub adapter_version: Option<String>,
-    /// How far scans have come: when the provider's last complete one began.
+    /// When the last complete scan of the provider began.
     pub cursor: Option<Instant>,
-    /// The provider's last error; `null` also if the token does not see payloads.
+    /// The last error from the provider. `null` if there is none, or if the token cannot read payloads.
     pub last_error: Option<String>,
-    /// Idempotency token of the call whose outcome is not known yet.
+    /// Idempotency token of a request to the provider whose outcome is not known yet.
     pub token: Option<String>,
-    /// When that call was allowed.
+    /// When the server authorised the request that `token` identifies.
     pub sent_at: Option<Instant>,
 }
 
-/// A change that no plan made.
+/// A change to a managed resource that was not made through its manifest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Drift {
-    /// What happened.
+    /// The type of the change.
     pub kind: DriftKind,
-    /// What is done about it.
+    /// How Punctual responds to the change.
     pub class: DriftClass,
-    /// When it was found.
+    /// When the change was detected.
     pub since: Instant,
-    /// `before` is desired, `after` is observed.
+    /// The fields that differ. `before` is the value in the manifest, and `after` is the actual value.
     pub fields: Vec<PlanField>,
 }
 
-/// The steps that bring one resource to one version.
+/// An update, repair, move or deletion of one external job. It consists of steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ResourceOperation {
     /// A unique id that is never reused.
     pub operation_id: String,
-    /// The id of its resource.
+    /// The id of the managed resource.
     pub resource_id: String,
-    /// The plan that wrote the version.
+    /// The plan that created the version that the operation applies.
     pub plan_id: String,
-    /// Why it exists.
+    /// Why the operation was started.
     pub purpose: StepPurpose,
     /// The version that the operation applies.
     pub resource_version: u64,
-    /// The version that was verified before it; 0: none.
+    /// The last version that the job was seen to match before this operation. 0 if there is none.
     pub prior_version: u64,
     /// Whether this is a move that `undo` can reverse. Other operations are reverted with a rollback.
     pub undoable: bool,
-    /// Version of the set of policies by which it was last evaluated.
+    /// Version of the cluster's policies against which the operation was last checked.
     pub policy_version: u64,
-    /// SHA-256 of the call of its step; the first half is the token.
+    /// SHA-256 of the current step's request to the provider. Its first half is the request's idempotency token.
     pub request_hash: String,
-    /// In order.
+    /// The operation's steps, in order.
     pub steps: Vec<StepKind>,
-    /// The present one, from 1.
+    /// Number of the current step, from 1.
     pub step: u32,
-    /// Calls made for that step.
+    /// Number of requests sent to the provider for the current step.
     pub attempt: u32,
     /// The operation's status.
     pub status: StepStatus,
-    /// What holds it back.
+    /// Why the current step cannot start.
     pub blocked: Option<BlockedBy>,
     /// Whether a request was authorised and its outcome has not been observed yet.
     pub may_have_applied: bool,
-    /// The execution of its step, in the tenant `sys`.
+    /// The execution that runs the current step. It belongs to the tenant `sys`.
     pub execution_id: Option<String>,
-    /// When it began.
+    /// When the operation started.
     pub created_at: Instant,
-    /// The earliest start of the current step: the end of a hold or a soak period.
+    /// The earliest start of the current step, if it follows the waiting period of a deletion or a move.
     pub next_at: Option<Instant>,
-    /// The provider's last error; `null` also if the token does not see payloads.
+    /// The last error from the provider. `null` if there is none, or if the token cannot read payloads.
     pub last_error: Option<String>,
-    /// Those of its plan, and its own.
+    /// The approvals given for the operation or for its plan.
     pub approvals: Vec<Attribution>,
-    /// Approvals that it still needs.
+    /// Number of approvals that the operation still needs.
     pub approvals_missing: u32,
-    /// The provider that a move leaves.
+    /// For a move: the provider that the job is moving away from.
     pub source: Option<String>,
-    /// Of a move: due times up to this belong to the source, later ones to the target.
+    /// For a move: the handover time. The old provider runs the times up to it, and the new provider runs later ones.
     pub cut_at: Option<Instant>,
-    /// Of a move between two outside providers: due times after the cut that passed before the target was enabled.
+    /// For a move between two external providers: scheduled runs that were missed after `cut_at`, before the new job was enabled.
     pub missed: u32,
 }
 
@@ -195,34 +195,34 @@ impl fmt::Display for ResourceOperation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SteerResource {
-    /// What to do.
+    /// The action to perform.
     #[schema(required)]
     pub action: Option<ResourceAction>,
     /// When a `pause` ends. Default: in 24 h.
     pub until: Option<Instant>,
-    /// Why, for the audit log.
+    /// A reason for the audit log.
     pub reason: Option<String>,
 }
 
-/// Summary metrics of the control plane.
+/// Summary metrics of the resources that manifests manage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ControlSummary {
-    /// Managed resources by `sync`; every state is listed.
+    /// Number of managed resources in each sync state. Every state is listed.
     pub resources: BTreeMap<String, u64>,
-    /// Operations whose step is due.
+    /// Number of operations on external jobs whose next step is due.
     pub backlog: u64,
-    /// How long the oldest of these steps has been due.
+    /// How long the oldest due step of an operation has been waiting.
     pub backlog_age_ms: u64,
     /// Age of the oldest drift that is not ignored.
     pub drift_age_ms: u64,
-    /// Age of the oldest call whose outcome is unknown.
+    /// Age of the oldest request to a provider whose outcome is unknown.
     pub unknown_age_ms: u64,
     /// Plans that wait for approval.
     pub awaiting_approval: u64,
-    /// Age of the oldest of them.
+    /// Age of the oldest plan that is waiting for approval.
     pub approval_age_ms: u64,
-    /// Plans of the last hour that are denied, and operations that are, by rule.
+    /// For each policy rule, the number of current operations and of plans from the last hour that it denies.
     pub denials: BTreeMap<String, u64>,
     /// All providers.
     pub providers: Vec<ProviderInstance>,

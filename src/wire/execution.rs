@@ -34,7 +34,7 @@ pub struct SubmitExecution {
     /// Name of the queue. A queue is created on first use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
-    /// Given to the worker; at most 256 KiB.
+    /// The job's input, which the worker receives; at most 256 KiB.
     #[serde(skip_serializing_if = "Json::is_null")]
     pub payload: Json,
     /// An HTTP request for a node to send, instead of `kind` and `payload`.
@@ -52,7 +52,7 @@ pub struct SubmitExecution {
     /// Allows at most one open execution with the same key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unique: Option<Unique>,
-    /// 0 to 9; 9 goes first.
+    /// Priority from 0 to 9. Higher priorities run first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Limits how many executions with the same key run together in the tenant.
@@ -117,7 +117,7 @@ pub struct SubmitResult {
 /// Response body of `executions:batch`; each submission has a result of its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SubmitBatchResult {
-    /// One for each submission, in request order.
+    /// One result for each submission, in request order.
     pub items: Vec<SubmitResult>,
 }
 
@@ -127,13 +127,13 @@ pub struct SubmitBatchResult {
 pub struct Execution {
     /// Id, unique in the tenant.
     pub execution_id: String,
-    /// Tenant that owns it.
+    /// The tenant that owns the execution.
     pub tenant: String,
-    /// Name of its schedule; `null`: submitted directly.
+    /// Name of the schedule that created the execution. `null` if it was submitted directly.
     pub schedule_id: Option<String>,
     /// Distinguishes the execution's schedule from an earlier schedule with the same name.
     pub incarnation: Option<u64>,
-    /// Generation of the schedule's definition that it was created with.
+    /// The version (`generation`) of the schedule's definition from which the execution was created.
     pub generation: Option<u64>,
     /// Name of the handler that a worker must have.
     pub kind: String,
@@ -141,10 +141,10 @@ pub struct Execution {
     pub queue: String,
     /// Why the execution was created, such as a schedule's occurrence or a submission.
     pub cause: Cause,
-    /// Given to the worker; left out in the basic view.
+    /// The job's input, which the worker receives. Omitted in the basic view.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload: Option<Json>,
-    /// 0 to 9; 9 goes first.
+    /// Priority from 0 to 9. Higher priorities run first.
     pub priority: u8,
     /// Limits how many executions with the same key run together in the tenant.
     pub concurrency_key: Option<String>,
@@ -173,7 +173,7 @@ pub struct Execution {
     pub run_if: Option<RunIf>,
     /// What happens to this execution if `run_if` is not met.
     pub otherwise: Option<Otherwise>,
-    /// W3C trace context of its creator.
+    /// W3C trace context of the request that created the execution.
     pub traceparent: Option<String>,
     /// The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final.
     pub state: ExecutionState,
@@ -181,19 +181,19 @@ pub struct Execution {
     pub state_since: Option<Instant>,
     /// A short description of what the execution is waiting for; `null` if it is running or finished. `:explain` gives details.
     pub waiting_for: Option<String>,
-    /// Nominal time of its occurrence; `null`: submitted, or fired by hand.
+    /// The scheduled time of this run, before jitter. `null` if it was submitted directly or triggered manually.
     pub nominal_at: Option<Instant>,
     /// When the first attempt is due.
     pub due_at: Option<Instant>,
-    /// When it was created.
+    /// When the execution was created.
     pub created_at: Option<Instant>,
-    /// When it was leased for the first time.
+    /// When a worker first leased the execution.
     pub started_at: Option<Instant>,
     /// When the execution reached a final state.
     pub finished_at: Option<Instant>,
     /// Time from the due time to the first lease.
     pub lateness_ms: Option<u64>,
-    /// When it may be leased again, while it is backing off.
+    /// When the next attempt may start, if the execution is waiting to be retried.
     pub next_attempt_at: Option<Instant>,
     /// Number of attempts used so far.
     pub attempts_started: u32,
@@ -209,7 +209,7 @@ pub struct Execution {
     pub result: Json,
     /// Whether the error, result or progress was truncated to its size limit.
     pub truncated: bool,
-    /// Who asked for it to be cancelled, when and why.
+    /// Who requested the execution's cancellation, when and why.
     pub cancel: Option<CancelRequested>,
     /// Why the execution reached its final state.
     #[schema(value_type = Option<FinalReason>)]
@@ -227,7 +227,7 @@ pub struct Execution {
     /// `basic`: the payload was left out; read it with `?view=full`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub view: Option<View>,
-    /// The first attempt and the latest others, oldest first; the last one may be under way.
+    /// The first attempt and the most recent ones, oldest first. The last one may still be running.
     pub attempts: Vec<Attempt>,
 }
 
@@ -241,20 +241,20 @@ pub struct Attempt {
     pub fencing_token: u64,
     /// Id of the worker that held the lease.
     pub worker_id: String,
-    /// When it was granted.
+    /// When the worker received the lease.
     pub leased_at: Option<Instant>,
-    /// When it ended; `null`: under way.
+    /// When the attempt ended. `null` while it is running.
     pub ended_at: Option<Instant>,
-    /// How it ended; `null`: under way.
+    /// How the attempt ended. `null` while it is running.
     #[schema(value_type = Option<AttemptOutcome>)]
     pub outcome: Option<String>,
     /// Error that the worker reported, at most 16 KiB.
     pub error: Json,
     /// Whether the error was truncated or omitted because of its size.
     pub truncated: bool,
-    /// Delay before the attempt that follows; `null`: none follows.
+    /// Delay before the next attempt. `null` if there is no next attempt.
     pub delay_ms: Option<u64>,
-    /// When its lease ends unless it is renewed, for the attempt under way.
+    /// For a running attempt: when its lease expires unless the worker renews it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_expires_at: Option<Instant>,
 }
@@ -275,7 +275,7 @@ pub struct CancelRequested {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Cancel {
-    /// What happens to an execution that is leased.
+    /// How to cancel a running execution: `request` asks its worker to stop, and `now` ends its lease at once.
     pub mode: Option<CancelMode>,
     /// An optional human-readable reason, at most 1 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]

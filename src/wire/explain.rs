@@ -14,11 +14,11 @@ use crate::Instant;
 pub struct Explanation {
     /// A one-sentence summary.
     pub summary: String,
-    /// State of the execution or schedule; of a queue `active` or `paused`.
+    /// The state of the execution or schedule. For a queue, it is `active` or `paused`.
     pub state: String,
     /// When the object entered this state.
     pub since: Option<Instant>,
-    /// The first gate that holds it back; `null`: none does.
+    /// The first check (gate) that blocks the object. `null` if none does.
     pub waiting_for: Option<ExplainedGate>,
     /// All gates, in the order in which they are checked.
     pub gates: Vec<ExplainedGate>,
@@ -27,7 +27,7 @@ pub struct Explanation {
     pub waiting: Vec<WaitingWork>,
     /// Additional information.
     pub notes: Vec<String>,
-    /// Time of the cluster at which this was true.
+    /// The cluster's time when the explanation was created.
     pub at: Option<Instant>,
 }
 
@@ -43,13 +43,13 @@ pub struct ExplainedGate {
     pub gate: String,
     /// Whether the condition is met.
     pub passed: bool,
-    /// Why something waits here, in one sentence; `null`: nothing does.
+    /// A sentence that explains why this check blocks work. `null` if it does not.
     pub detail: Option<String>,
-    /// Who closed the gate.
+    /// Who set the pause or limit that blocks work.
     pub by: Option<String>,
     /// The reason that the user gave.
     pub reason: Option<String>,
-    /// When the gate closed.
+    /// When this check started to block work.
     pub since: Option<Instant>,
     /// The earliest time at which the gate opens automatically; `null` if it opens only when other work ends or a user changes
     /// it.
@@ -58,23 +58,23 @@ pub struct ExplainedGate {
     pub limit: Option<u64>,
     /// The current usage of that limit.
     pub used: Option<u64>,
-    /// Open executions that stand in the way, at most 10.
+    /// Ids of the executions that must finish first, at most 10.
     pub blockers: Vec<String>,
 }
 
-/// Work that waits, with what it waits for.
+/// One waiting execution, or a group of similar ones, with the reason for the wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct WaitingWork {
     /// Name of the tenant.
     pub tenant: String,
-    /// Its id, for one execution.
+    /// The execution's id, if the entry describes a single execution.
     pub execution_id: Option<String>,
-    /// State of the one execution.
+    /// The execution's state, if the entry describes a single execution.
     pub state: Option<String>,
-    /// Name of the handler that it needs.
+    /// The job kind, which names the handler that a worker must have.
     pub kind: Option<String>,
-    /// Concurrency key that it has.
+    /// The concurrency key of the executions.
     pub concurrency_key: Option<String>,
     /// Labels that a worker must have to claim the execution.
     pub requires: BTreeMap<String, String>,
@@ -82,8 +82,8 @@ pub struct WaitingWork {
     pub count: u64,
     /// Whether `count` is a lower bound, because only the front of the queue was examined.
     pub at_least: bool,
-    /// Since when the first of them has been ready.
+    /// When the first of these executions became ready.
     pub since: Option<Instant>,
-    /// What holds it back; `null`: nothing does.
+    /// The check that blocks these executions. `null` if none does.
     pub waiting_for: Option<ExplainedGate>,
 }

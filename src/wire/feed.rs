@@ -11,23 +11,23 @@ use crate::{Instant, Span};
 pub struct Feed {
     /// Whether events are recorded. A new cluster records none.
     pub enabled: Option<bool>,
-    /// How long events are kept at least.
+    /// Minimum time for which events are kept.
     pub retention: Option<Span>,
 }
 
-/// One change.
+/// One event of the change feed, which describes one change to an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct FeedEvent {
     /// The event's position, the same on every node. Pass it as `after` to resume after this event.
     pub event_id: String,
-    /// The `X-Log-Index` of the write.
+    /// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
     pub log_index: u64,
     /// When it happened, on the cluster's clock.
     pub at: Instant,
     /// Object and verb, such as `execution.succeeded` or `schedule.pause`.
     pub action: String,
-    /// Owner of the object, or the tenant itself; `null`: it belongs to none.
+    /// The tenant that owns the object, or is the object. `null` if the object belongs to no tenant.
     pub tenant: Option<String>,
     /// Name of the object.
     pub id: String,
@@ -35,13 +35,13 @@ pub struct FeedEvent {
     pub actor: String,
     /// The reason that the user gave.
     pub reason: Option<String>,
-    /// Id of the request, for support.
+    /// Id of the request, for finding it in logs and audit records.
     pub request_id: Option<String>,
     /// The execution's queue. This field and the following ones are `null` in events that are audit records.
     pub queue: Option<String>,
-    /// Kind of the work.
+    /// The execution's job kind.
     pub kind: Option<String>,
-    /// Its schedule, if it has one.
+    /// The execution's schedule, if it has one.
     pub schedule_id: Option<String>,
     /// Why it happened: the execution's `cause` or `final_reason`, the attempt's `outcome`, or the reason of a skip.
     pub cause: Option<String>,
@@ -55,10 +55,10 @@ pub struct FeedEvent {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct FeedEvents {
-    /// Oldest first.
+    /// The events, oldest first.
     pub events: Vec<FeedEvent>,
     /// Pass this as `after` in the next request. It also advances past events that the filters exclude.
     pub next: String,
-    /// The end of the feed was not reached: ask again at once.
+    /// Whether more events are available. If so, send the next request at once.
     pub more: bool,
 }

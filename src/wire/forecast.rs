@@ -13,9 +13,9 @@ pub struct Forecast {
     pub start: Instant,
     /// Occurrences that become due in each minute.
     pub minutes: Vec<u64>,
-    /// How many schedules the tenants have.
+    /// Total number of schedules in the selected tenants.
     pub schedules: u64,
-    /// How many of them were read.
+    /// Number of schedules that were examined for the forecast.
     pub examined: u64,
     /// Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete.
     pub sampled: bool,
@@ -23,7 +23,7 @@ pub struct Forecast {
     pub busiest: Vec<ForecastSchedule>,
 }
 
-/// What one schedule adds to a forecast.
+/// The number of runs that one schedule contributes to a forecast.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ForecastSchedule {
@@ -33,6 +33,6 @@ pub struct ForecastSchedule {
     pub schedule_id: String,
     /// Queue of its executions.
     pub queue: String,
-    /// How often it fires in these minutes.
+    /// Number of times that the schedule fires in the forecast period.
     pub occurrences: u64,
 }

@@ -32,7 +32,7 @@ pub struct PolicyWaves {
     pub first: Option<u32>,
     /// Number of changes in each later wave. Default: all remaining changes.
     pub size: Option<u32>,
-    /// The plan stops when more changes than this have failed, or when all of its first wave has. Default: 0.
+    /// The plan stops when more changes than this have failed, or when every change in the first wave has failed. Default: 0.
     pub max_failures: Option<u32>,
 }
 

@@ -24,7 +24,7 @@ pub struct LeaseRef {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Claim {
-    /// Unique per process start; 1 to 200 characters.
+    /// The worker's id, 1 to 200 characters. Use a new one each time the worker process starts.
     #[schema(required)]
     pub worker_id: String,
     /// At least 128 random bits as text. Repeating a claim with the same id within five minutes returns the same leases.
@@ -39,8 +39,8 @@ pub struct Claim {
     /// Maximum total payload size in bytes, up to 8 MiB. The first lease is returned whatever its size.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
-    /// How long to wait for work, at most 60,000. Keep it to a third of `lease_ms`: a lease counts from when the
-    /// claim was sent.
+    /// How long to wait for work, at most 60,000. Keep it below a third of `lease_ms`, because a worker must count a lease's
+    /// duration from when it sent the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
     /// Length of each lease: 1 s to 24 h.
@@ -73,21 +73,22 @@ pub struct Lease {
     pub execution_id: String,
     /// Number of the attempt, from 1.
     pub attempt: u32,
-    /// The fencing token; hand it to every system that the work touches.
+    /// A number that grows with each new lease. Pass it to the systems that the job writes to, so that they can reject an older
+    /// attempt.
     pub fencing_token: u64,
-    /// Name of its schedule; `null`: submitted directly.
+    /// Name of the schedule that created the execution. `null` if it was submitted directly.
     pub schedule_id: Option<String>,
-    /// Generation of the schedule's definition that it was created with.
+    /// The version (`generation`) of the schedule's definition from which the execution was created.
     pub generation: Option<u64>,
-    /// Tenant that owns it.
+    /// The tenant that owns the execution.
     pub tenant: String,
-    /// Queue that it was claimed from.
+    /// The queue from which the execution was claimed.
     pub queue: String,
-    /// What kind of work it is: the name of the handler that it needs.
+    /// The job kind, which names the handler to run.
     pub kind: String,
-    /// Why the execution exists: its occurrence came, or somebody asked for it.
+    /// Why the execution was created, such as a schedule's occurrence or a submission.
     pub cause: Cause,
-    /// What to work on, as it was submitted; at most 256 KiB.
+    /// The job's input, as it was submitted; at most 256 KiB.
     pub payload: Json,
     /// Duration of the lease. Each renewal restarts this duration.
     pub lease_ms: u64,
@@ -95,23 +96,23 @@ pub struct Lease {
     pub expires_in_ms: u64,
     /// When the lease expires, on the cluster's clock.
     pub lease_expires_at: Option<Instant>,
-    /// Nominal time of its occurrence, the same in every attempt; `null`: submitted, or fired by hand.
+    /// The scheduled time of this run, the same in every attempt. `null` if it was submitted directly or triggered manually.
     pub nominal_at: Option<Instant>,
-    /// When it was to run: nominal time plus jitter, or what the submission said.
+    /// When the execution became due: the scheduled time plus jitter, or the time that the submission gave.
     pub due_at: Option<Instant>,
     /// Time from the due time to the first lease.
     pub lateness_ms: u64,
     /// When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set.
     pub deadline_at: Option<Instant>,
-    /// Attempts that its retry policy allows in all.
+    /// Total number of attempts that the retry policy allows.
     pub max_attempts: u32,
-    /// Error that the attempt before reported; `null`: none.
+    /// The error of the previous attempt, or `null`.
     pub previous_error: Json,
     /// The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work.
     pub progress: Json,
     /// Labels of the execution.
     pub labels: BTreeMap<String, String>,
-    /// W3C trace context of its creator.
+    /// W3C trace context of the request that created the execution.
     pub traceparent: Option<String>,
 }
 
@@ -135,7 +136,7 @@ pub struct ClaimResult {
     pub leases: Vec<Lease>,
     /// The results of the request's `reports`, in order.
     pub reports: Vec<ReportResult>,
-    /// The leases are those of an earlier claim with the same `request_id`.
+    /// Whether this response repeats the leases of an earlier claim with the same `request_id`.
     pub replayed: bool,
     /// An operator is draining this worker: it should stop claiming, finish its work and sign off.
     pub drain: bool,
@@ -170,10 +171,10 @@ pub struct RenewItem {
     /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
-    /// New length, from now on: 1 s to 24 h; `null`: as before.
+    /// The lease's new duration, counted from now: 1 s to 24 h. With `null`, the previous duration is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
-    /// Kept with the attempt; `null` or left out: as before. At most 16 KiB.
+    /// The job's progress, stored with the attempt; at most 16 KiB. If omitted or `null`, the stored progress is unchanged.
     #[serde(skip_serializing_if = "Json::is_null")]
     pub progress: Json,
 }
@@ -203,7 +204,7 @@ pub struct CompleteItem {
     /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
-    /// Kept with the execution; at most 64 KiB.
+    /// The job's result, stored with the execution; at most 64 KiB.
     #[serde(skip_serializing_if = "Json::is_null")]
     pub result: Json,
 }
@@ -212,7 +213,7 @@ pub struct CompleteItem {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct WorkerError {
-    /// What kind of error, at most 128 bytes; compared with `retry.non_retryable`.
+    /// The error's type, at most 128 bytes. If it is listed in `retry.non_retryable`, the execution is not retried.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
     /// A human-readable error message.
@@ -248,10 +249,10 @@ pub struct FailItem {
     /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
-    /// What went wrong; kept with the attempt.
+    /// The error, which is stored with the attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<WorkerError>,
-    /// `false`: dead-letter at once.
+    /// With `false`, the execution is not retried, and becomes a dead letter at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retryable: Option<bool>,
     /// A retry delay that overrides the retry policy's, limited to `max_backoff`.
@@ -317,7 +318,7 @@ pub struct ReportLeases {
     pub leases: Vec<ReportItem>,
 }
 
-/// One item of a report: `action` says which of the other fields may be there.
+/// The outcome of one lease. `action` determines which of the other fields are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ReportItem {
@@ -333,13 +334,13 @@ pub struct ReportItem {
     /// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
     #[schema(required)]
     pub fencing_token: u64,
-    /// For `complete`: kept with the execution; at most 64 KiB.
+    /// For `complete`: the job's result, stored with the execution; at most 64 KiB.
     #[serde(skip_serializing_if = "Json::is_null")]
     pub result: Json,
     /// For `fail`: what went wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<WorkerError>,
-    /// For `fail`; `false`: dead-letter at once.
+    /// For `fail`: with `false`, the execution is not retried, and becomes a dead letter at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retryable: Option<bool>,
     /// For `fail`: a retry delay that overrides the retry policy's, limited to `max_backoff`.
@@ -385,13 +386,13 @@ pub struct ReportResult {
     /// Time left of the lease, after a renewal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_ms: Option<u64>,
-    /// A cancel was requested: stop if you can. Only with `ok`.
+    /// Whether a user asked to cancel the execution, so that the worker should stop it. Only with `ok`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancel_requested: Option<bool>,
-    /// Next attempt, for `backing_off` or a delayed release.
+    /// When the next attempt may start, after a failure that will be retried or a release with a delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_attempt_at: Option<Instant>,
-    /// Why it is final.
+    /// Why the execution finished, if it has.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<FinalReason>)]
     pub final_reason: Option<String>,
@@ -429,7 +430,7 @@ pub struct RevokeLeases {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RevokeItem {
-    /// Owner of the execution.
+    /// The tenant that owns the execution.
     pub tenant: Option<String>,
     /// Id of the execution.
     #[schema(required)]
@@ -442,6 +443,6 @@ pub struct RevokeItem {
 /// Response body of `leases:revoke`: how many leases it ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RevokeResult {
-    /// Leases that were live and have ended.
+    /// Number of active leases that the request ended.
     pub revoked: u32,
 }

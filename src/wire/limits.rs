@@ -13,14 +13,14 @@ pub use punctual_base::limits::*;
 /// One limit, as returned by `GET /v1/limits`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Limit {
-    /// Its name, in snake_case, such as `payload_bytes`.
+    /// The limit's name, such as `payload_bytes`.
     pub name: String,
-    /// Least allowed value; `null`: zero.
+    /// The smallest allowed value. `null` means zero.
     #[serde(default)]
     pub min: Option<u64>,
     /// Greatest allowed value.
     pub max: u64,
-    /// What it counts: `bytes`, `items`, `ms`, `characters`, `levels`, `thousandths`, `percent`.
+    /// The unit of `min` and `max`: `bytes`, `items`, `ms`, `characters`, `levels`, `thousandths` or `percent`.
     pub unit: String,
     /// What the limit applies to.
     pub description: String,
@@ -29,7 +29,7 @@ pub struct Limit {
 /// Response body of `GET /v1/limits`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Limits {
-    /// All of them, in order of their names.
+    /// All limits, sorted by name.
     pub limits: Vec<Limit>,
     /// Default values of omitted fields and parameters, keyed by `Type.field` or `query.parameter`.
     #[serde(default)]

@@ -116,7 +116,7 @@ pub struct LogPage {
     pub entries: Vec<LogEntry>,
     /// Where the next page starts. It is valid on every node.
     pub next_cursor: String,
-    /// More output can be read now.
+    /// Whether more output can be read at once.
     pub more: bool,
     /// The log is complete: nothing will follow this page.
     pub finished: bool,
@@ -157,6 +157,7 @@ impl LogEntry {
 #[serde(default)]
 #[non_exhaustive]
 pub struct LogLimit {
-    /// A longer log keeps its start and its end. 0 turns logs off; `null` means the default, 1 MiB.
+    /// Maximum size of an attempt's log. Of a longer log, the start and the end are kept. 0 turns logs off; `null` means the
+    /// default, 1 MiB.
     pub max_bytes: Option<u64>,
 }

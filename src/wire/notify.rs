@@ -63,10 +63,11 @@ impl Notify {
 #[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, rename = "Notify")]
 struct NotifyJson {
-    /// Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`, `running_longer_than:1h` (with
-    /// any duration) and `recovered` (the first success after a notification about a problem). Schedules also have `skipped`,
-    /// `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and `brake_released`. With `channels`,
-    /// the default is `failed` and `recovered`, or both events of a circuit breaker. With only `http`, it is the first of those.
+    /// Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`, `running_longer_than:1h`
+    /// (with any duration) and `recovered` (the first success after a notification about a problem). Schedules also have
+    /// `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have `brake_engaged` and
+    /// `brake_released`. With `channels`, the default is `failed` and `recovered`; for a circuit breaker, it is both of its
+    /// events. With only `http`, the default is `failed`, or `brake_engaged` for a circuit breaker.
     #[serde(skip_serializing_if = "Option::is_none")]
     on: Option<Vec<String>>,
     /// Names of the channels to notify. They belong to the job's tenant.

@@ -12,28 +12,28 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct OperationFilter {
-    /// States of executions; for `cancel`.
+    /// For `cancel`: only executions in these states.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<Vec<ExecutionState>>,
     /// Only this schedule, or its executions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// Only of this queue.
+    /// Only executions or schedules in this queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
-    /// Only of this kind.
+    /// Only executions or schedules of this job kind.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// `name=value`, or `name` for any value.
+    /// Only objects with this label: `name=value`, or `name` for any value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// Only dead letters of this group (`dead-letters/groups`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// Only executions that were due at or after it.
+    /// Only executions that were due at or after this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_from: Option<Instant>,
-    /// Only executions that were due before it.
+    /// Only executions that were due before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub due_to: Option<Instant>,
     /// Only executions that this operation made.
@@ -48,7 +48,7 @@ pub struct ScheduleChanges {
     /// The new queue. Open executions that are not leased move to it too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
-    /// 0 to 9; 9 goes first.
+    /// Priority from 0 to 9. Higher priorities run first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// Replaces the whole retry policy; omitted fields take their defaults.
@@ -92,7 +92,7 @@ pub struct CreateOperation {
     pub set: Option<ScheduleChanges>,
 }
 
-/// Request body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times that already ran run
+/// Request body of `:backfill`: runs a schedule's past times, from `from` up to but not including `to`. Times that already ran run
 /// again, unless the request has `skip_succeeded=true`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Backfill {
@@ -159,9 +159,9 @@ pub struct OperationObstacle {
 pub struct OperationExecutions {
     /// Number of executions created. `GET …/executions?operation=` lists them.
     pub made: u64,
-    /// How many are not final.
+    /// Number of executions that have not finished.
     pub open: u64,
-    /// How many have had their first attempt, or ended without one.
+    /// Number of executions whose first attempt is over, or that finished without an attempt.
     pub tried: u64,
     /// Number of executions whose first attempt failed.
     pub failed: u64,
@@ -170,11 +170,11 @@ pub struct OperationExecutions {
 /// A bulk operation, with its progress.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Operation {
-    /// Its name; `null` in a dry run.
+    /// The operation's id. `null` in a dry run.
     pub operation: Option<String>,
     /// The tenant whose work is affected.
     pub tenant: String,
-    /// What is done.
+    /// The action that the operation performs.
     pub action: OperationAction,
     /// Selects the objects to act on.
     pub filter: OperationFilter,
@@ -186,15 +186,15 @@ pub struct Operation {
     pub rate: u32,
     /// Time over which the operation ramps up to `rate`; `null`: no ramp.
     pub ramp: Option<Span>,
-    /// What an update changes.
+    /// The settings that `update_schedules` changes.
     pub set: Option<ScheduleChanges>,
     /// Number of canary executions that the operation creates first.
     pub canary: u32,
-    /// Share of failures above which it pauses itself, in percent.
+    /// The operation pauses itself when more than this percentage of its executions fail their first attempt.
     pub max_failed: u32,
     /// The operation's state.
     pub state: OperationState,
-    /// Who paused it, when and why; by `operation`: it paused itself.
+    /// Who paused the operation, when and why. If it paused itself, `by` is `operation`.
     pub paused: Option<Paused>,
     /// Who started the operation.
     pub created_by: String,
@@ -202,7 +202,7 @@ pub struct Operation {
     pub reason: Option<String>,
     /// When the operation was started.
     pub created_at: Instant,
-    /// When it ended.
+    /// When the operation ended.
     pub ended_at: Option<Instant>,
     /// When a tenant deletion starts removing data. An abort before then loses nothing.
     pub hold_until: Option<Instant>,
@@ -220,7 +220,7 @@ pub struct Operation {
     pub refusal: Option<OperationObstacle>,
     /// Why the operation is waiting. It retries automatically.
     pub waits_for: Option<OperationObstacle>,
-    /// The executions that it made.
+    /// Counts of the executions that the operation created.
     pub executions: OperationExecutions,
     /// In a dry run, the first matching items.
     pub sample: Vec<String>,

@@ -42,17 +42,17 @@ pub struct Concern {
     pub id: String,
     /// In one word: `failed`, `late`, `paused`, `behind`, `away`, `clock`, `disk`, `channel`, `awaiting_approval`, or a sync state.
     pub condition: String,
-    /// How many executions, resources or plans it is about, where that is known; else 0.
+    /// Number of affected executions, resources or plans. 0 if it is not known.
     pub count: u64,
     /// A human-readable description.
     pub detail: String,
 }
 
-/// What happened in one minute, or in several together.
+/// Counts of executions in a period of one or more minutes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Activity {
-    /// When the span began.
+    /// Start of the period.
     pub from: Option<Instant>,
     /// Executions that got their first lease.
     pub started: u64,
@@ -74,7 +74,7 @@ pub struct Activity {
 pub struct Overview {
     /// The 20 most severe problems.
     pub concerns: Vec<Concern>,
-    /// How many more were found.
+    /// Number of further problems that are not listed.
     pub more: u64,
     /// Activity in the last hour, or since the leader was elected; `null` if the token is limited to some tenants or queues.
     pub hour: Option<Activity>,

@@ -9,39 +9,40 @@ use crate::{
     ChangeAction, DriftClass, Instant, Json, PlanStatus, PolicyFinding, ResourceKind, Span,
 };
 
-/// What one object should be.
+/// The desired state of one object, such as a schedule or a queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default, from = "crate::manifest_kinds::Written")]
 pub struct Manifest {
-    /// What it describes. A request may also say `Channel`. In responses, a channel has no `kind`, and its `name` is
-    /// `Channel/tenant/name`; requests may use that form too.
+    /// The kind of object. A request can also use `Channel`. In responses, a channel has no `kind`, and its `name` is
+    /// `Channel/tenant/name`; requests can use that form too.
     #[schema(required)]
     pub kind: Option<ResourceKind>,
-    /// `tenant/name` for a schedule, a calendar or a channel.
+    /// The object's name. For a schedule, a calendar or a channel, write `tenant/name`.
     #[schema(required)]
     pub name: String,
-    /// The body of the object's `PUT`, a `PolicySpec`, a `ProviderSpec`, or a job in the form of its provider.
+    /// The object's definition: the body of its `PUT` request, a `PolicySpec`, a `ProviderSpec`, or an external job in its
+    /// provider's format.
     pub spec: Json,
     /// The `Provider` that runs a schedule. Default: `native`, this scheduler. Changing it moves the schedule.
     pub provider: Option<String>,
-    /// A name by which policies select it, such as `prod`.
+    /// Free text by which policies can select the resource, such as `prod`.
     pub class: Option<String>,
-    /// Another name by which policies select it.
+    /// The resource's region: free text by which policies can select it.
     pub region: Option<String>,
-    /// A prune leaves it as it is.
+    /// Never delete the resource, even if its manifest is removed and the plan uses `prune`.
     pub protect: Option<bool>,
-    /// A prune stops managing it instead of deleting it.
+    /// When the resource is pruned, keep the object and stop managing it, instead of deleting it.
     pub orphan: Option<bool>,
-    /// It is changed only if it has this version; 0: only if it is not managed yet.
+    /// Change the resource only if it has this version. 0 means that it must not be managed yet.
     pub expected_version: Option<u64>,
-    /// At a provider: the job's name there. Default: one is made from `name`.
+    /// For an external job: its name at the provider. By default, it is derived from `name`.
     pub external_name: Option<String>,
-    /// At a provider: the job is there and disabled.
+    /// For an external job: keep the job at the provider, but disabled.
     pub disabled: Option<bool>,
-    /// At a provider: what is done about drift. Left out: `approval` for a missing job and for classes that begin with `prod`,
-    /// otherwise `automatic`.
+    /// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was deleted
+    /// or its `class` begins with `prod`, and otherwise `automatic`.
     pub drift: Option<DriftClass>,
-    /// At a provider: members of `spec` in which a difference is no drift.
+    /// For an external job: fields of `spec` that may differ at the provider without counting as drift.
     pub ignore_fields: Option<Vec<String>>,
 }
 
@@ -52,23 +53,23 @@ pub struct CreatePlan {
     /// Name of the set of manifests. A resource belongs to one collection.
     #[schema(required)]
     pub collection: String,
-    /// In any order.
+    /// The collection's manifests, in any order.
     pub manifests: Vec<Manifest>,
     /// Delete the resources of the collection that have no manifest.
     pub prune: Option<bool>,
-    /// Prune even without manifests, or more than half of the collection.
+    /// Allow the plan to delete more than half of the collection, or to prune when there are no manifests.
     pub allow_mass_prune: Option<bool>,
-    /// How long a deletion is held before it is final. Default: 24 h.
+    /// How long to wait before a pruned resource is permanently deleted. Default: 24 h.
     pub hold: Option<Span>,
     /// Take over objects that exist and are not managed.
     pub adopt: Option<bool>,
     /// Allow a version that was rolled back to be applied again.
     pub unpin: Option<bool>,
-    /// Where the manifests came from, such as a commit. Not part of the hash.
+    /// Where the manifests came from, such as a commit. It does not affect the plan's hash.
     pub source_ref: Option<String>,
 }
 
-/// Asks for a plan that goes back: exactly one of `plan` and `resource`.
+/// A request for a plan that restores earlier versions. Give exactly one of `plan` and `resource`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CreateRollback {
@@ -87,15 +88,15 @@ pub struct PlanDecision {
     /// The whole hash of the plan that was reviewed.
     #[schema(required)]
     pub plan_hash: String,
-    /// Why, for the audit log.
+    /// A reason for the audit log.
     pub reason: Option<String>,
 }
 
-/// Who did something.
+/// Who performed an action, when and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Attribution {
-    /// Name of their token.
+    /// The name of the token that was used.
     pub by: String,
     /// When the action was taken.
     pub at: Instant,
@@ -103,37 +104,37 @@ pub struct Attribution {
     pub reason: Option<String>,
 }
 
-/// A frozen list of changes.
+/// A fixed list of the changes that make a collection match its manifests.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Plan {
-    /// The first 16 digits of its hash.
+    /// The plan's id: the first 16 digits of its hash.
     pub plan_id: String,
-    /// SHA-256 of what it does.
+    /// SHA-256 of the plan's changes.
     pub plan_hash: String,
     /// The collection that the plan changes.
     pub collection: String,
     /// The plan's status at its latest evaluation.
     pub status: PlanStatus,
-    /// That status in a sentence, with what to do.
+    /// A sentence that explains the status and the next step.
     pub detail: String,
-    /// Who planned it first.
+    /// Who first created the plan.
     pub author: Attribution,
     /// Where the manifests came from.
     pub source_ref: Option<String>,
-    /// It cannot be applied from then on.
+    /// When the plan expires and can no longer be applied.
     pub expires_at: Instant,
-    /// How long its deletions are held.
+    /// How long the resources that the plan prunes are kept before they are deleted.
     pub hold: Span,
-    /// Changes by action.
+    /// Number of changes for each action.
     pub counts: BTreeMap<String, u32>,
-    /// Changes in all.
+    /// Total number of changes.
     pub change_count: u32,
-    /// Changes that are carried out.
+    /// Number of changes that have been applied.
     pub applied_count: u32,
     /// The parts of a plan with more than 1,000 changes. They share its approvals and are applied in order.
     pub children: Vec<ChildPlan>,
-    /// Version of the set of policies by which it was evaluated.
+    /// Version of the cluster's policies against which the plan was checked.
     pub policy_version: u64,
     /// Policy findings, most severe first.
     pub findings: Vec<PolicyFinding>,
@@ -152,11 +153,11 @@ pub struct Plan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ChildPlan {
-    /// SHA-256 of its changes; the parent's hash covers it.
+    /// SHA-256 of the child plan's changes. The parent plan's hash includes it.
     pub hash: String,
-    /// Changes in it.
+    /// Number of changes in the child plan.
     pub change_count: u64,
-    /// Those that are carried out.
+    /// Number of changes that have been applied.
     pub applied_count: u64,
 }
 
@@ -164,13 +165,13 @@ pub struct ChildPlan {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PlanChange {
-    /// Kind and name, such as `Schedule/billing/close-day`.
+    /// The resource's kind and name, such as `Schedule/billing/close-day`.
     pub resource: String,
-    /// What is done.
+    /// The type of the change.
     pub action: ChangeAction,
-    /// The version that it was planned from; 0: none.
+    /// The resource's version when the plan was created. 0 if it had none.
     pub base_version: u64,
-    /// What differs.
+    /// The fields that change.
     pub fields: Vec<PlanField>,
 }
 
@@ -178,13 +179,13 @@ pub struct PlanChange {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PlanField {
-    /// Its place in the manifest, such as `spec.rule.cron`.
+    /// The field's path in the manifest, such as `spec.rule.cron`.
     pub path: String,
-    /// Its old value; `null`: the default.
+    /// The old value. `null` means the default.
     pub before: Json,
-    /// Its new value; `null`: the default.
+    /// The new value. `null` means the default.
     pub after: Json,
-    /// Both are left out, because the token does not see payloads.
+    /// Whether `before` and `after` are omitted, because the token cannot read payloads.
     pub hidden: bool,
 }
 
@@ -192,13 +193,13 @@ pub struct PlanField {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ResourceSpec {
-    /// Kind and name, such as `Schedule/billing/close-day`.
+    /// The resource's kind and name, such as `Schedule/billing/close-day`.
     pub resource: String,
     /// A unique id that is never reused.
     pub resource_id: String,
-    /// Its owner; `null` for queues and policies.
+    /// The tenant that owns the resource. `null` for queues and policies.
     pub tenant: Option<String>,
-    /// The collection that manages it.
+    /// The collection (named set of manifests) that manages the resource.
     pub collection: String,
     /// Its manifest, without defaults. `spec` is `null` for a schedule or a provider if the token does not see payloads.
     pub desired_state: Manifest,
@@ -208,14 +209,15 @@ pub struct ResourceSpec {
     pub spec_hash: String,
     /// The plan that wrote this version.
     pub plan_id: String,
-    /// Version of the set of policies that allowed it.
+    /// Version of the cluster's policies that allowed this change.
     pub policy_version: u64,
-    /// Who applied it.
+    /// Who applied this version, and when.
     pub updated: Attribution,
     /// When this pruned resource will be deleted.
     pub held_until: Option<Instant>,
-    /// The first forced edit of this version; `null`: there was none.
+    /// The first edit that an admin forced on this version without changing the manifest. `null` if there was none.
     pub drift: Option<Attribution>,
-    /// Hashes that were rolled back; `deleted` for a deletion.
+    /// Hashes of the versions that were rolled back, which a plan can apply again only with `unpin`. `deleted` stands for a
+    /// deletion.
     pub pinned: Vec<String>,
 }

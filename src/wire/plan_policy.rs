@@ -11,7 +11,7 @@ use crate::{ChangeAction, Instant, PolicyStatus, ResourceKind, RuleEffect, Span}
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PolicySpec {
-    /// Default: `active`.
+    /// Whether the policy is enforced. Default: `active`.
     pub status: Option<PolicyStatus>,
     /// When this version takes effect; the previous version applies until then. Default: at once.
     pub effective_at: Option<Instant>,
@@ -25,47 +25,48 @@ pub struct PolicySpec {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PolicyScope {
-    /// Globs of collections.
+    /// Glob patterns for the name of the collection.
     pub collections: Option<Vec<String>>,
-    /// Globs of tenants. Queues and policies have none.
+    /// Glob patterns for the name of the resource's tenant. Queues and policies have no tenant.
     pub tenants: Option<Vec<String>>,
     /// Kinds of manifests.
     pub kinds: Option<Vec<ResourceKind>>,
-    /// Globs of a manifest's `class`.
+    /// Glob patterns for the manifest's `class`.
     pub classes: Option<Vec<String>>,
-    /// Globs of a manifest's `region`.
+    /// Glob patterns for the manifest's `region`.
     pub regions: Option<Vec<String>>,
-    /// Globs of a manifest's `provider`.
+    /// Glob patterns for the manifest's `provider`.
     pub providers: Option<Vec<String>>,
-    /// Labels of a schedule, each with a glob of its value.
+    /// Labels that a schedule must have, each with a glob pattern for its value.
     pub labels: Option<BTreeMap<String, String>>,
-    /// What the change does.
+    /// Types of changes, such as `create` or `delete`.
     pub actions: Option<Vec<ChangeAction>>,
 }
 
-/// What must be true of the changes in scope.
+/// The conditions that the changes in a policy's scope must meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PolicyRules {
     /// Fields that must be set to something other than their default, such as `spec.labels.team`.
     pub require: Option<Vec<String>>,
-    /// Shortest time between two of the next 1,000 occurrences of a schedule.
+    /// The shortest allowed time between two runs of a schedule. Its next 1,000 runs are checked.
     pub min_interval: Option<Span>,
-    /// Globs, one of which the provider must match.
+    /// Glob patterns. The manifest's provider must match one of them.
     pub allowed_providers: Option<Vec<String>>,
-    /// Globs, one of which the manifest's `name` must match.
+    /// Glob patterns. The manifest's `name` must match one of them.
     pub allowed_names: Option<Vec<String>>,
-    /// Globs, one of which `payload.shell`, `payload.argv` (joined by blanks), `http.url`, `sql` or `command` must match.
+    /// Glob patterns. The job's `payload.shell`, `payload.argv` (joined by spaces), `http.url`, `sql` or `command` must match one
+    /// of them.
     pub allowed_commands: Option<Vec<String>>,
-    /// Globs that none of these may match.
+    /// Glob patterns that the job's command, SQL or URL must not match.
     pub denied_commands: Option<Vec<String>>,
-    /// Changes are applied only while one of them is open.
+    /// Change windows. Changes can be applied only while one of them is open.
     pub windows: Option<Vec<ChangeWindow>>,
     /// Maximum number of resources in scope that one collection may have.
     pub max_resources: Option<u64>,
     /// Maximum number of changes of one plan.
     pub max_changes: Option<u64>,
-    /// Maximum number of deletions and releases of one plan.
+    /// Maximum number of resources that one plan deletes or stops managing.
     pub max_deletes: Option<u64>,
     /// Maximum percentage of the collection's resources in scope that one plan can update or prune, if there are ten or more.
     pub max_percent: Option<u64>,
@@ -78,12 +79,12 @@ pub struct PolicyRules {
 /// A recurring time in which changes may be applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChangeWindow {
-    /// When it opens.
+    /// A cron expression for the times at which the window opens.
     pub cron: String,
     /// The time zone for `cron`. Default: UTC.
     #[serde(default)]
     pub time_zone: Option<String>,
-    /// How long it stays open.
+    /// How long the window stays open.
     pub duration: Span,
 }
 
@@ -95,11 +96,11 @@ pub struct Approvers {
     pub group: Option<Vec<String>>,
     /// Number of approvals required. Default: 1.
     pub count: Option<u32>,
-    /// The plan's author may be one of them.
+    /// Whether the plan's author may approve it.
     pub allow_author: Option<bool>,
-    /// How long an approval counts. Default: 24 h.
+    /// How long an approval stays valid. Default: 24 h.
     pub expires_after: Option<Span>,
-    /// Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied.
+    /// Require approval only for plans that exceed `max_changes`, `max_deletes` or `max_percent`, instead of denying such plans.
     pub only_over_limits: Option<bool>,
 }
 
@@ -107,15 +108,15 @@ pub struct Approvers {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PolicyVersion {
-    /// The `name` of its manifest.
+    /// The policy's name, from its manifest.
     pub policy_id: String,
-    /// The version of its resource.
+    /// The policy's version.
     pub version: u64,
-    /// Also `retired` when a later version has taken effect.
+    /// The status from the manifest, or `retired` if a later version has taken effect.
     pub status: PolicyStatus,
-    /// When it took effect, or will.
+    /// When this version took effect, or will take effect.
     pub effective_at: Instant,
-    /// The changes that it is about.
+    /// The changes that the policy applies to.
     pub scope: PolicyScope,
     /// The rules that changes in scope must satisfy.
     pub rules: PolicyRules,
@@ -127,27 +128,27 @@ pub struct PolicyVersion {
 pub struct PolicyFinding {
     /// Name of the policy.
     pub policy_id: String,
-    /// Its version.
+    /// The policy's version.
     pub version: u64,
-    /// A field of `PolicyRules`, or `engine_error`.
+    /// The rule that was not met: a field of `PolicyRules`, or `engine_error` if a rule could not be evaluated.
     pub rule: String,
-    /// What it means for the plan.
+    /// Whether the plan is denied, must wait for a change window, or needs approval.
     pub effect: RuleEffect,
-    /// It is recorded and not enforced.
+    /// Whether the policy is in shadow mode, so that this finding is reported but not enforced.
     pub shadow: bool,
-    /// `null`: the plan as a whole.
+    /// The resource that breaks the rule. `null` if the rule concerns the whole plan.
     pub resource: Option<String>,
-    /// What is wrong.
+    /// A human-readable explanation.
     pub detail: String,
 }
 
-/// Asks what a policy would have said of the latest plans.
+/// A request to check the latest plans against a policy, without storing the policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TestPolicy {
-    /// It is taken as active, whatever its status.
+    /// The policy to test. It is treated as active, whatever its status.
     pub spec: PolicySpec,
-    /// How many plans. Default: 20.
+    /// Number of recent plans to check. Default: 20.
     pub last: Option<u32>,
 }
 
@@ -155,11 +156,11 @@ pub struct TestPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TestedPlans {
-    /// Newest first.
+    /// The results for each plan, newest first.
     pub plans: Vec<TestedPlan>,
 }
 
-/// What a policy would have said of one plan.
+/// The result of checking one plan against the tested policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TestedPlan {

@@ -9,7 +9,7 @@ use crate::{Instant, Misfire, Span};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetryPolicy {
-    /// Attempts in all, the first one included: 1 to 100,000.
+    /// Maximum number of attempts, including the first: 1 to 100,000.
     pub max_attempts: Option<u32>,
     /// Delay after the first failure; at most 30 days.
     pub initial_backoff: Option<Span>,
@@ -17,11 +17,12 @@ pub struct RetryPolicy {
     pub multiplier: Option<f64>,
     /// Maximum delay, including jitter; at most 30 days.
     pub max_backoff: Option<Span>,
-    /// Part of the delay that jitter may take off or add: 0 to 1.
+    /// The fraction by which each delay is randomly shortened or lengthened: 0 to 1.
     pub jitter: Option<f64>,
-    /// No new attempt later than this after the first lease; `null`: no limit.
+    /// Time after the first attempt's start after which no further attempt starts. `null`: no limit.
     pub max_elapsed: Option<Span>,
-    /// Lease losses in a row that make the execution a dead letter (`poison`): 1 to 1,000.
+    /// After this many leases in a row are lost, for example because the job crashes its worker, the execution becomes a dead
+    /// letter with the reason `poison`: 1 to 1,000.
     pub max_lease_losses: Option<u32>,
     /// Types of errors that are never retried, at most 64.
     pub non_retryable: Option<Vec<String>>,
@@ -31,11 +32,12 @@ pub struct RetryPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Timeouts {
-    /// From due time to first lease; then the execution is `expired`.
+    /// Maximum time from the due time to the first attempt. After it, the execution is `expired`.
     pub start: Option<Span>,
-    /// From grant to report, for each attempt; then the attempt has failed.
+    /// Maximum duration of each attempt. After it, the attempt has failed.
     pub attempt: Option<Span>,
-    /// From first lease to final state; then it is a dead letter.
+    /// Maximum time from the start of the first attempt until the execution finishes. After it, the execution becomes a dead
+    /// letter.
     pub total: Option<Span>,
 }
 
@@ -48,12 +50,11 @@ pub struct MisfirePolicy {
     /// The policy applies when the oldest unprocessed occurrence is later than this. Must not be shorter than the failover time
     /// limit.
     pub threshold: Option<Span>,
-    /// How far back misfires still run; `null`: no limit for `fire_latest`, 24 hours for `fire_all`.
+    /// Missed runs older than this are skipped. `null` means no limit for `fire_latest`, and 24 hours for `fire_all`.
     pub catch_up_window: Option<Span>,
     /// Maximum number of executions created for one period of missed occurrences, 1 to 10,000. For `fire_all` only.
     pub catch_up_max: Option<u32>,
-    /// Occurrences created in a span while catching up, as `count/unit` with unit `s`, `m` or `h`. For `fire_all`
-    /// only.
+    /// How fast missed runs are created, as `count/unit` with the unit `s`, `m` or `h`. For `fire_all` only.
     pub catch_up_rate: Option<String>,
 }
 
@@ -91,11 +92,12 @@ pub enum BufferDrop {
 pub struct OverlapPolicy {
     /// What happens to the new occurrence.
     pub policy: Option<Overlap>,
-    /// Maximum number of open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`.
+    /// With `allow`: the maximum number of unfinished executions of the schedule, 1 to 1,000. Further runs are skipped with the
+    /// reason `overlap`.
     pub max_open: Option<u32>,
-    /// Maximum number of occurrences kept for later. For `buffer` only, where it is 10 when left out.
+    /// With `buffer`: the maximum number of runs that wait for their turn. Default: 10.
     pub buffer: Option<u32>,
-    /// Which one is skipped when the buffer is full. For `buffer` only, where it is `newest` when left out.
+    /// With `buffer`: which run is skipped when the buffer is full. Default: `newest`.
     pub drop: Option<BufferDrop>,
 }
 
@@ -128,21 +130,21 @@ pub struct Paused {
     /// The reason that the user gave.
     #[serde(default)]
     pub reason: Option<String>,
-    /// When it was paused.
+    /// When the pause began.
     pub since: Instant,
-    /// When it ends by itself; `null`: on resume only.
+    /// When the pause ends automatically. `null` if it lasts until a user ends it.
     #[serde(default)]
     pub until: Option<Instant>,
 }
 
-/// A rate: `count` grants per `per`, with at most `burst` at one instant.
+/// A rate limit: `count` leases in each period `per`, and at most `burst` at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Rate {
-    /// Grants allowed in `per`: 1 to 1,000,000.
+    /// Number of leases allowed in each period: 1 to 1,000,000.
     pub count: u32,
-    /// Length of time that `count` belongs to: 1 ms to 24 h.
+    /// Length of the period: 1 ms to 24 h.
     pub per: Span,
-    /// Maximum number of grants at once after an idle period: 1 to 1,000,000.
+    /// Maximum number of leases at once after an idle period: 1 to 1,000,000.
     #[serde(default)]
     pub burst: Option<u32>,
 }

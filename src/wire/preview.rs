@@ -12,16 +12,16 @@ pub struct Preview {
     /// The rule, as in a schedule.
     #[schema(required)]
     pub rule: Rule,
-    /// Occurrences strictly later than this; default: now.
+    /// List only occurrences later than this time. Default: now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Instant>,
-    /// How many to show, 1 to 1,000.
+    /// Number of occurrences to list, 1 to 1,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// Resolves `H` and jitter as for the schedule of this name.
+    /// The schedule name to assume. Jitter and `H` in a cron expression depend on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule_id: Option<String>,
-    /// Tenant that owns that schedule, and the calendars of the rule.
+    /// The tenant of the schedule in `schedule_id`, and of the calendars that the rule uses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
 }
@@ -32,7 +32,7 @@ pub struct Preview {
 pub struct PreviewResult {
     /// The next occurrences, earliest first.
     pub occurrences: Vec<PreviewedOccurrence>,
-    /// The rule has none after these.
+    /// Whether the rule has no further occurrences after those listed.
     pub exhausted: bool,
     /// The rule in words.
     pub description: String,
@@ -40,17 +40,17 @@ pub struct PreviewResult {
     pub warnings: Vec<Warning>,
     /// The cron expression as understood: weekdays by name, `H` resolved. `null` for other rules.
     pub expression: Option<String>,
-    /// Clock changes of the zone inside the range shown; at most 20.
+    /// Clock changes, such as daylight saving, in the rule's time zone during the listed period; at most 20.
     pub zone_changes: Vec<ZoneChange>,
-    /// Zone data release used.
+    /// The release of the IANA time zone database that was used.
     pub tzdata: String,
 }
 
-/// Response body of `/v1/upcoming`: what comes next.
+/// Response body of `/v1/upcoming`: the schedules that fire next.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct UpcomingOccurrences {
-    /// By due time, earliest first; one for each schedule.
+    /// The next occurrence of each schedule, earliest first.
     pub occurrences: Vec<Upcoming>,
 }
 
@@ -64,7 +64,7 @@ pub struct Upcoming {
     pub schedule_id: String,
     /// Queue of its executions.
     pub queue: String,
-    /// When it fires.
+    /// When the schedule fires next.
     pub next: NextOccurrence,
 }
 
@@ -72,13 +72,14 @@ pub struct Upcoming {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PreviewedOccurrence {
-    /// The instant that the calendar gives.
+    /// The scheduled time that the rule gives, before jitter is added.
     pub nominal_at: Instant,
-    /// Nominal time plus jitter.
+    /// When the run may start: the scheduled time plus jitter.
     pub due_at: Instant,
-    /// The nominal time on the wall clock of the rule's zone.
+    /// The scheduled time as local time in the rule's time zone.
     pub local: String,
-    /// Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`, `rolled`.
+    /// How a clock change or a calendar affected the time: `regular` (not at all), `gap_end`, `shifted`, `first_pass`,
+    /// `second_pass` or `rolled`.
     pub reason: String,
 }
 
@@ -86,11 +87,11 @@ pub struct PreviewedOccurrence {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ZoneChange {
-    /// First instant of the new offset.
+    /// When the new UTC offset takes effect.
     pub at: Instant,
-    /// Local time before it.
+    /// The local time just before the change.
     pub from: String,
-    /// Local time after it.
+    /// The local time just after the change.
     pub to: String,
 }
 
@@ -98,13 +99,14 @@ pub struct ZoneChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct NextOccurrences {
-    /// In order; what lies in the future of the cluster's clock.
+    /// The schedule's future occurrences, earliest first.
     pub occurrences: Vec<PlannedOccurrence>,
-    /// The rule has none after these.
+    /// Whether the rule has no further occurrences after those listed.
     pub exhausted: bool,
-    /// What may surprise; `depends_on_executions`: later times follow the ends of executions and are not known yet.
+    /// Warnings about the rule. `depends_on_executions` means that later times are not known yet, because they depend on when
+    /// executions finish.
     pub warnings: Vec<Warning>,
-    /// Zone data release used.
+    /// The release of the IANA time zone database that was used.
     pub tzdata: String,
 }
 
@@ -112,19 +114,19 @@ pub struct NextOccurrences {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PlannedOccurrence {
-    /// The instant that the calendar gives.
+    /// The scheduled time that the rule gives, before jitter is added.
     pub nominal_at: Instant,
-    /// Nominal time plus jitter.
+    /// When the run may start: the scheduled time plus jitter.
     pub due_at: Instant,
-    /// The nominal time on the wall clock of the rule's zone.
+    /// The scheduled time as local time in the rule's time zone.
     pub local: String,
 }
 
-/// Request body of `retries:preview`: a policy whose delays are wanted.
+/// Request body of `retries:preview`, which lists the delays of a retry policy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetryPreview {
-    /// The policy whose delays are asked for.
+    /// The retry policy to preview.
     pub retry: RetryPolicy,
     /// How many delays to show, 1 to 1,000.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -137,7 +139,7 @@ pub struct RetryPreview {
 pub struct RetryPreviewResult {
     /// The policy with its defaults filled in.
     pub retry: RetryPolicy,
-    /// One for each failed attempt, in order; fewer than asked for when attempts run out.
+    /// The delay after each failed attempt, in order. The list ends early if the policy allows no more attempts.
     pub delays: Vec<RetryDelay>,
 }
 
@@ -149,10 +151,10 @@ pub struct RetryDelay {
     pub attempt: u32,
     /// Delay before jitter is applied.
     pub delay_ms: u64,
-    /// Least delay that jitter leaves.
+    /// The shortest possible delay with jitter.
     pub min_ms: u64,
-    /// Greatest delay that jitter leaves.
+    /// The longest possible delay with jitter.
     pub max_ms: u64,
-    /// Sum of `delay_ms` up to here.
+    /// Sum of `delay_ms` over this attempt and all earlier ones.
     pub total_ms: u64,
 }

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 /// An error response (`application/problem+json`).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// A URI reference that names the code, below `/docs`.
+    /// A link to the description of the error code, under `/docs`.
     #[serde(default, rename = "type")]
     pub kind: String,
     /// What the code means, in a few words.
@@ -21,13 +21,13 @@ pub struct Problem {
     /// One of the documented codes.
     #[serde(default)]
     pub code: String,
-    /// The places in the request that are wrong.
+    /// The invalid fields, parameters or headers of the request.
     #[serde(default)]
     pub errors: Vec<FieldError>,
     /// Whether the same request may succeed later without a change.
     #[serde(default)]
     pub retryable: bool,
-    /// Id of the request, for support.
+    /// Id of the request, for finding it in logs and audit records.
     #[serde(default)]
     pub request_id: String,
     /// Revision of the object now, for `revision_mismatch` and `already_exists`.
@@ -56,7 +56,7 @@ pub struct Problem {
 pub struct FieldError {
     /// JSON pointer into the body (`/rule/cron`), `query:NAME`, `header:NAME` or `path:NAME`.
     pub pointer: String,
-    /// The broken rule, in snake_case.
+    /// A code for the check that failed, in `snake_case`.
     pub code: String,
     /// What is wrong and what to write instead.
     pub detail: String,

@@ -13,54 +13,54 @@ pub struct ProviderSpec {
     #[serde(rename = "type")]
     #[schema(required)]
     pub kind: Option<ProviderType>,
-    /// The cluster that it is part of, for caps of policies.
+    /// A name that groups providers, so that a policy's `max_in_flight` can limit them together.
     pub cluster: Option<String>,
     /// The time zone in which the provider evaluates cron expressions. Default: UTC.
     pub time_zone: Option<String>,
-    /// Maximum number of steps at once. Default: 4.
+    /// Maximum number of concurrent changes at the provider. Default: 4.
     pub max_in_flight: Option<u32>,
-    /// How many attempts may begin in a span of time. Default: no limit.
+    /// Rate limit for changes at the provider. Default: no limit.
     pub rate: Option<Rate>,
-    /// How long a call may take. Default: 10 s.
+    /// Timeout of a write to the provider. Default: 10 s.
     pub send_deadline: Option<Span>,
     /// How long after `send_deadline` a request may still take effect or become visible. Default: 5 s.
     pub settle: Option<Span>,
-    /// How long a call may be repeated with its token. Default: always, because writes are idempotent.
+    /// How long a write may be retried with the same idempotency token. Default: no limit, because writes are idempotent.
     pub token_ttl: Option<Span>,
     /// How long an outcome may stay unknown before the resource is quarantined. Default: 30 min.
     pub unknown_budget: Option<Span>,
-    /// Time between two scans. Default: 5 min.
+    /// Time between two scans of the provider's jobs for drift. Default: 5 min.
     pub scan_every: Option<Span>,
-    /// How long a move from or to it keeps the old job. Default: 10 min.
+    /// When a job moves to or from this provider: how long the old job is kept, disabled, before it is deleted. Default: 10 min.
     pub soak: Option<Span>,
     /// The circuit breaker of the provider's queue. Default: a circuit breaker with default settings.
     pub breaker: Option<Brake>,
 }
 
-/// A provider, and how it is doing.
+/// A provider (an external scheduler) with its current status.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ProviderInstance {
-    /// The `name` of its manifest.
+    /// The provider's name, from its manifest.
     pub name: String,
     /// The type of the provider.
     #[serde(rename = "type")]
     pub kind: ProviderType,
-    /// Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there.
+    /// The provider's settings, with defaults filled in. `rate` and `breaker` are shown on the provider's queue instead.
     pub settings: ProviderSpec,
-    /// Name of its queue, and of the schedule of its scans in the tenant `sys`.
+    /// Name of the provider's queue. The schedule that scans the provider has the same name, in the tenant `sys`.
     pub queue: String,
     /// The state of the provider's circuit breaker; `null` if it has none.
     pub breaker: Option<BrakeState>,
-    /// Its queue is paused.
+    /// Whether the provider's queue is paused, which stops its writes and scans.
     pub paused: bool,
-    /// When its last complete scan began.
+    /// When the provider's last complete scan began.
     pub watermark: Option<Instant>,
-    /// Its last scan was incomplete, or none was complete for three scan periods.
+    /// Whether the last scan was incomplete, or no scan was complete for three scan periods.
     pub stale: bool,
     /// Why its last scan was incomplete.
     pub scan_error: Option<String>,
-    /// Jobs without a manifest in its last complete scan.
+    /// Number of jobs without a manifest that the last complete scan found.
     pub unmanaged: u64,
     /// Number of requests authorised since the provider was created.
     pub sent_total: u64,
@@ -68,33 +68,33 @@ pub struct ProviderInstance {
     pub throttled_total: u64,
     /// Number of requests whose response was lost and whose outcome was later observed.
     pub resolved_total: u64,
-    /// Total time from those requests to their observations.
+    /// Total time that it took to learn the outcomes of the requests in `resolved_total`.
     pub resolved_total_ms: u64,
-    /// What to do; `null`: nothing.
+    /// The action that an operator should take. `null` if none is needed.
     pub action: Option<String>,
 }
 
-/// A job as a provider has it.
+/// A job as it currently exists at a provider.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ProviderJob {
-    /// Its name at the provider.
+    /// The job's name at the provider.
     #[schema(required)]
     pub name: String,
     /// The job's definition, in the form of a manifest's `spec`. In responses it is `null` if the token cannot read payloads.
     pub spec: Json,
-    /// Whether it is switched on.
+    /// Whether the job is enabled.
     #[schema(required)]
     pub enabled: bool,
-    /// `owner` of the last mutation; `null`: it has no marker.
+    /// The `owner` value of the last write to the job. `null` if the job has none.
     pub owner: Option<String>,
-    /// `fence` of the last mutation; `null`: none is kept.
+    /// The `fence` value of the last write to the job. `null` if the provider has stored none.
     pub fence: Option<u64>,
-    /// Why the provider will not run it.
+    /// Why the provider will not run the job, if that is the case.
     pub problem: Option<String>,
-    /// Another job has the same name.
+    /// Whether another job at the provider has the same name.
     pub duplicate: Option<bool>,
-    /// When the last mutation took effect, by the provider's clock.
+    /// When the last write to the job took effect, by the provider's clock.
     pub changed_at: Option<Instant>,
     /// When its latest run began, by the provider's clock; `null`: it has none, or no history is kept.
     pub last_run_at: Option<Instant>,
@@ -104,13 +104,13 @@ pub struct ProviderJob {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StepPayload {
-    /// Such as `Schedule/billing/close-day`.
+    /// The resource's kind and name, such as `Schedule/billing/close-day`.
     pub resource: String,
-    /// The job to observe.
+    /// The name of the job to read at the provider.
     pub name: String,
 }
 
-/// What a worker has just observed: exactly one of `job`, `absent` and `error`.
+/// A provider worker's report on one job that it has just read. Give exactly one of `job`, `absent` and `error`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct StepReport {
@@ -120,11 +120,11 @@ pub struct StepReport {
     /// The lease of the step.
     #[schema(required)]
     pub lease: LeaseRef,
-    /// The job is there.
+    /// The job, if it exists at the provider.
     pub job: Option<ProviderJob>,
     /// The provider says that there is no such job.
     pub absent: Option<bool>,
-    /// Why it could not be read.
+    /// Why the job could not be read.
     pub error: Option<String>,
     /// In the second report: the outcome of the request that preceded this observation.
     pub sent: Option<SendResult>,
@@ -136,7 +136,7 @@ pub struct StepReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SendResult {
-    /// If in doubt, `unknown`.
+    /// Whether the request took effect. If in doubt, send `unknown`.
     #[schema(required)]
     pub outcome: SendOutcome,
     /// The provider's response or error. The audit log stores only its hash.
@@ -151,7 +151,8 @@ pub struct SendResult {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct StepAnswer {
-    /// Make this call once, observe, and report again. `null`: send nothing; the lease is over.
+    /// The write to send to the provider, once. Then read the job and report again. `null` means that there is nothing to send,
+    /// and the lease has ended.
     pub send: Option<Mutation>,
 }
 
@@ -159,21 +160,21 @@ pub struct StepAnswer {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Mutation {
-    /// The job.
+    /// The job's name at the provider.
     pub name: String,
-    /// Delete it; otherwise create or replace it.
+    /// Whether to delete the job. If `false`, create or replace it.
     pub delete: bool,
-    /// Its whole definition.
+    /// The job's complete definition.
     pub spec: Json,
-    /// Whether it is switched on.
+    /// Whether the job is enabled.
     pub enabled: bool,
-    /// The marker to keep with it: one word.
+    /// A single word that identifies the job's owner. Store it with the job.
     pub owner: String,
     /// The version of the resource.
     pub version: u64,
     /// A fencing value. Store it, even after a deletion, and reject lower values. A retry has the same value.
     pub fence: u64,
-    /// Idempotency token, 32 hexadecimal digits. Calls with one token differ only in `deadline_ms`.
+    /// Idempotency token, 32 hexadecimal digits. Requests with the same token differ only in `deadline_ms`.
     pub token: String,
     /// Abandon the request this long after sending the report.
     pub deadline_ms: u64,
@@ -191,7 +192,7 @@ pub struct ScanReport {
     pub lease: LeaseRef,
     /// Every job of the provider, from all pages.
     pub jobs: Option<Vec<ProviderJob>>,
-    /// Why not all could be read.
+    /// Why the provider's jobs could not all be listed.
     pub error: Option<String>,
 }
 
@@ -199,8 +200,8 @@ pub struct ScanReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ScanAnswer {
-    /// Whether the scan was complete and advanced the watermark.
+    /// Whether the server accepted the scan as a complete list of the provider's jobs.
     pub complete: bool,
-    /// Resources that look changed, and are observed one by one now.
+    /// Number of resources that appear to have changed. Each will now be read on its own.
     pub suspects: u64,
 }

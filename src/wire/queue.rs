@@ -13,11 +13,11 @@ use crate::{Instant, Paused, QueueOrder, Rate, RetryPolicy, Span, Timeouts};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct QueueRetention {
-    /// For executions that succeeded.
+    /// How long to keep executions that succeeded.
     pub succeeded: Option<Span>,
-    /// For cancelled and expired ones.
+    /// How long to keep cancelled and expired executions.
     pub other: Option<Span>,
-    /// For dead letters.
+    /// How long to keep dead letters.
     pub dead_lettered: Option<Span>,
 }
 
@@ -25,7 +25,7 @@ pub struct QueueRetention {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Queue {
-    /// Its name; must equal the one in the path.
+    /// The object's name. In a request, it must match the name in the path.
     pub queue: Option<String>,
     /// Maximum number of waiting or ready executions. At the limit, submissions are rejected and occurrences are skipped. `null`:
     /// no limit.
@@ -45,11 +45,11 @@ pub struct Queue {
     pub defaults: Option<QueueDefaults>,
     /// Weights of tenants in this queue, 1 to 10,000. Tenants not listed use their own weight.
     pub weights: Option<BTreeMap<String, u32>>,
-    /// Tenants that may use it; `null`: all.
+    /// The tenants that may use the queue. `null` means all.
     pub allowed_tenants: Option<Vec<String>>,
     /// How long final executions are kept.
     pub retention: Option<QueueRetention>,
-    /// Opaque; the ETag. Checked in a request if present.
+    /// The object's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches.
     pub revision: Option<String>,
     /// Current status, set by the server and ignored in requests.
     #[schema(read_only)]
@@ -61,7 +61,7 @@ pub struct Queue {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct QueueDefaults {
-    /// 0 to 9; 9 goes first.
+    /// Priority from 0 to 9. Higher priorities run first.
     pub priority: Option<u8>,
     /// Default retry policy. Used only if `retry` is omitted entirely; fields are not merged.
     pub retry: Option<RetryPolicy>,
@@ -73,7 +73,7 @@ pub struct QueueDefaults {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct QueueStatus {
-    /// Who paused it, when and why; `null`: it is not paused.
+    /// Who paused it, when and why. `null` if it is not paused.
     pub paused: Option<Paused>,
     /// When the queue was created.
     pub created_at: Option<Instant>,
@@ -90,9 +90,9 @@ pub struct Backlog {
     /// Executions that are due and are waiting for a worker, or are blocked by a pause, rate limit or other limit of their queue
     /// or tenant.
     pub ready: u64,
-    /// Ready, but held back by a concurrency key.
+    /// Executions that are due, but are waiting for a free slot of their concurrency key.
     pub parked: u64,
-    /// Executions that a worker has.
+    /// Executions that workers are running.
     pub leased: u64,
     /// Executions that wait for their next attempt.
     pub backing_off: u64,
@@ -108,7 +108,7 @@ pub struct QueueStats {
     pub backlog: Backlog,
     /// Due time of the ready execution that has waited longest.
     pub oldest_due_at: Option<Instant>,
-    /// How long that one has been waiting.
+    /// How long the oldest ready execution has been waiting.
     pub oldest_wait_ms: Option<u64>,
     /// Tenants with open executions, at most 1,000 by name.
     pub tenants: Vec<TenantStats>,
@@ -120,9 +120,9 @@ pub struct QueueStats {
 pub struct TenantStats {
     /// Name of the tenant.
     pub tenant: String,
-    /// Its weight in this queue.
+    /// The tenant's weight in this queue.
     pub weight: u32,
-    /// Its open executions in this queue.
+    /// The tenant's open executions in this queue.
     pub backlog: Backlog,
 }
 
@@ -142,11 +142,11 @@ pub struct KeyLimits {
     /// Slots in use now. Set by the server.
     #[schema(read_only)]
     pub leased: Option<u64>,
-    /// Executions parked at `max_leased` now. Set by the server.
+    /// Number of executions that are waiting for a free slot. Set by the server.
     #[schema(read_only)]
     pub parked: Option<u64>,
-    /// Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server,
-    /// in reads.
+    /// Number of executions that are due and are not waiting for a slot. Only the tenant's 10,000 newest open executions are
+    /// counted. Set by the server, in responses to reads.
     #[schema(read_only)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<u64>,
@@ -158,7 +158,7 @@ pub struct KeyLimits {
 pub struct KindPause {
     /// Name of the kind.
     pub kind: String,
-    /// Who paused it, when and why; `null`: it is not paused.
+    /// Who paused it, when and why. `null` if it is not paused.
     pub paused: Option<Paused>,
 }
 
@@ -183,7 +183,7 @@ pub struct Pause {
 pub struct Throttle {
     /// Maximum number of concurrent leases (slots, for a key). Not available for a kind. `null`: no limit.
     pub max_leased: Option<u64>,
-    /// How many leases may be granted in a span of time. `null`: no limit.
+    /// Rate limit for granting leases. `null`: no limit.
     pub rate: Option<Rate>,
     /// When the throttle expires; `null`: never.
     pub until: Option<Instant>,
@@ -200,7 +200,7 @@ pub struct ThrottleStatus {
     pub scope: String,
     /// Name of the object; `tenant/key` for a concurrency key.
     pub name: String,
-    /// When the ramp after a pause is over; `null`: there is none.
+    /// When resumed work will have ramped up to full speed. `null` if it is not ramping up.
     pub ramp_ends_at: Option<Instant>,
 }
 

@@ -37,7 +37,7 @@ impl FromStr for Instant {
     fn from_str(text: &str) -> Result<Self, String> {
         let Some(written) = instant::read(text).filter(|written| written.offset.is_some()) else {
             return Err(format!(
-                "{:?} is not an instant: write RFC 3339 with an offset and a year from 1900 to 9999, such as \"2026-03-01T09:00:00Z\"",
+                "{:?} is not a valid timestamp: write RFC 3339 with an offset and a year from 1900 to 9999, such as \"2026-03-01T09:00:00Z\"",
                 shortened(text)
             ));
         };
@@ -67,7 +67,7 @@ impl PartialSchema for Instant {
             .schema_type(SchemaType::Type(Type::String))
             .format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime)))
             .description(Some(
-                "RFC 3339; any offset is accepted, answers are in UTC with milliseconds.",
+                "An RFC 3339 timestamp. Requests can use any offset; responses use UTC with milliseconds.",
             ))
             .examples([serde_json::Value::from("2026-03-01T09:00:00.000Z")])
             .into()

@@ -18,7 +18,7 @@ use crate::{
 pub struct Schedule {
     /// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is omitted.
     pub schedule_id: Option<String>,
-    /// Owner; must equal the one in the path.
+    /// The tenant that owns the schedule. In a request, it must match the tenant in the path.
     pub tenant: Option<String>,
     /// Free text, at most 1 KiB.
     pub description: Option<String>,
@@ -32,7 +32,7 @@ pub struct Schedule {
     /// An HTTP request that a node sends for each execution, instead of `kind` and `payload`. Omitted in the basic view.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpCall>,
-    /// Priority of its executions, 0 to 9; 9 goes first.
+    /// Priority of the schedule's executions, from 0 to 9. Higher priorities run first.
     pub priority: Option<u8>,
     /// Limits how many executions with the same key run together in the tenant.
     pub concurrency_key: Option<String>,
@@ -46,7 +46,7 @@ pub struct Schedule {
     /// Workers that get its executions first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefers: Option<Preference>,
-    /// When it fires: exactly one kind of rule, and how it is read.
+    /// When the schedule fires, such as a cron expression and its time zone.
     #[schema(required)]
     pub rule: Rule,
     /// What to do with occurrences that are late, after an outage for example.
@@ -55,13 +55,13 @@ pub struct Schedule {
     pub overlap: Option<OverlapPolicy>,
     /// What to do with a one-time instant in the past.
     pub past: Option<PastPolicy>,
-    /// What happens when it will never fire again.
+    /// What happens to the schedule once it will never fire again.
     pub on_completed: Option<OnCompleted>,
     /// The schedule pauses itself after this many consecutive executions have failed permanently; `null`: never.
     pub pause_after_failures: Option<u32>,
     /// How often and when a failed attempt of its executions is tried again.
     pub retry: Option<RetryPolicy>,
-    /// How long its executions may take.
+    /// Time limits for the schedule's executions.
     pub timeouts: Option<Timeouts>,
     /// Notifications about the schedule and its executions. None if empty or omitted.
     pub notify: Option<Notify>,
@@ -85,7 +85,7 @@ pub struct Schedule {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Rule {
-    /// Once: an instant (RFC 3339), or a local time (`2026-03-29T02:30:00`) with `time_zone`.
+    /// Fires once, at an RFC 3339 timestamp, or at a local time (`2026-03-29T02:30:00`) in `time_zone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
     /// A cron expression of five, six or seven fields, or an alias such as `@daily`.
@@ -109,11 +109,12 @@ pub struct Rule {
     pub iso8601: Option<String>,
     /// IANA name of the zone in which the rule is read, such as `Europe/Berlin`.
     pub time_zone: Option<String>,
-    /// How the cron expression counts and reads its fields.
+    /// The cron syntax, which determines the expression's fields and the numbering of weekdays.
     pub dialect: Option<Dialect>,
-    /// How two restricted day fields combine; `null`: the rule of the dialect.
+    /// If the cron expression restricts both the day of the month and the weekday: whether a day must match both (`and`) or
+    /// either (`or`). With `null`, the dialect decides.
     pub day_match: Option<DayMatch>,
-    /// What happens to a local time that a clock change removes.
+    /// What happens to a run whose local time is skipped by a daylight saving change.
     pub dst_gap: Option<DstGap>,
     /// Which instance fires when a clock change makes a local time occur twice.
     pub dst_overlap: Option<DstOverlap>,
@@ -123,11 +124,11 @@ pub struct Rule {
     pub end_at: Option<Instant>,
     /// Maximum number of executions that the rule creates; then the schedule is completed.
     pub max_occurrences: Option<u64>,
-    /// Window after the nominal time over which due times are spread; at most 7 days.
+    /// Delays each run by up to this long after its scheduled time, to spread load; at most 7 days.
     pub jitter: Option<Span>,
     /// Names of calendars whose dates are excluded.
     pub calendars: Option<Vec<String>>,
-    /// Local dates (`2026-12-24`) without occurrences, at most 1,000.
+    /// Local dates on which the schedule does not fire, such as `2026-12-24`; at most 1,000.
     pub exclude_dates: Option<Vec<String>>,
     /// Where an occurrence on an excluded date moves; `null`: it is skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -172,11 +173,11 @@ pub enum ScheduleState {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ScheduleStatus {
-    /// Whether it fires.
+    /// Whether the schedule is active, paused or completed.
     pub state: ScheduleState,
-    /// Who paused it, when and why; `null`: it is not paused.
+    /// Who paused it, when and why. `null` if it is not paused.
     pub paused: Option<Paused>,
-    /// When it was completed.
+    /// When the schedule was completed.
     pub completed_at: Option<Instant>,
     /// The next occurrence; `null`: none is planned.
     pub next: Option<NextOccurrence>,
@@ -186,13 +187,13 @@ pub struct ScheduleStatus {
     pub recent: Vec<LastOutcome>,
     /// Open executions by state.
     pub open: OpenCounts,
-    /// How its executions ended, and how many nominal times were skipped, since its creation.
+    /// Counts of finished executions and skipped runs since the schedule was created.
     pub totals: Totals,
     /// Executions that the rule created.
     pub created_count: u64,
-    /// Final failures since the last success.
+    /// Number of executions that failed permanently since the last success.
     pub failures_in_row: u32,
-    /// When it was created.
+    /// When the schedule was created.
     pub created_at: Option<Instant>,
     /// Last change of the definition.
     pub updated_at: Option<Instant>,
@@ -206,26 +207,26 @@ pub struct ScheduleStatus {
 /// An occurrence that is planned, and when it is due.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NextOccurrence {
-    /// The instant that the calendar gives.
+    /// The scheduled time that the rule gives, before jitter is added.
     pub nominal_at: Instant,
-    /// Nominal time plus jitter.
+    /// When the run may start: the scheduled time plus jitter.
     pub due_at: Instant,
-    /// The nominal time on the wall clock of the rule's zone.
+    /// The scheduled time as local time in the rule's time zone.
     #[serde(default)]
     pub local: String,
 }
 
-/// One of the last outcomes.
+/// The outcome of a recent execution of a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LastOutcome {
-    /// Which occurrence; `null`: triggered by hand.
+    /// The scheduled time of the run. `null` if it was triggered manually.
     #[serde(default)]
     pub nominal_at: Option<Instant>,
     /// Id of its execution.
     pub execution_id: String,
     /// Final state of its execution.
     pub state: ExecutionState,
-    /// When it became final.
+    /// When the execution finished.
     #[serde(default)]
     pub finished_at: Option<Instant>,
 }
@@ -246,7 +247,7 @@ pub struct OpenCounts {
     pub backing_off: u64,
 }
 
-/// Counts since creation.
+/// Counts of a schedule's outcomes since it was created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Totals {
@@ -258,7 +259,7 @@ pub struct Totals {
     pub cancelled: u64,
     /// Executions that ended `expired`.
     pub expired: u64,
-    /// Nominal times that did not run, by reason.
+    /// Number of scheduled times that did not run, by reason.
     pub skipped: BTreeMap<String, u64>,
 }
 
@@ -301,9 +302,10 @@ pub struct ResumeSchedule {
 pub struct ResumeResult {
     /// The schedule as it is now.
     pub schedule: Schedule,
-    /// Executions created for the pause (with `dry_run`: that would be).
+    /// Number of executions created for runs that were missed during the pause. A dry run returns the number that it would
+    /// create.
     pub caught_up: u64,
-    /// Nominal times of the pause recorded as skipped.
+    /// Number of scheduled times during the pause that were recorded as skipped.
     pub skipped: u64,
 }
 
@@ -361,15 +363,15 @@ pub struct ScheduleResult {
 /// Response body of `schedules:batch`; each schedule has a result of its own.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleBatchResult {
-    /// One for each schedule, in request order.
+    /// One result for each schedule, in request order.
     pub items: Vec<ScheduleResult>,
 }
 
-/// One definition of a schedule, present or earlier.
+/// The current or an earlier version of a schedule's definition.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Generation {
-    /// Its number, from 1.
+    /// The version number, from 1.
     pub generation: u64,
     /// Whether this is the current definition.
     pub current: bool,
@@ -408,25 +410,25 @@ pub enum OccurrenceReason {
 pub struct OccurrenceRecord {
     /// Whether the record is an execution or a skip.
     pub kind: OccurrenceKind,
-    /// The nominal time, or the first one of a run of skips; `null`: triggered by hand.
+    /// The scheduled time, or the first of several consecutive skipped times. `null` if the run was triggered manually.
     pub nominal_at: Option<Instant>,
-    /// Last nominal time of a run of skips.
+    /// The last of several consecutive skipped times.
     pub to: Option<Instant>,
-    /// How many nominal times the record stands for.
+    /// Number of scheduled times that the record covers.
     pub count: u64,
-    /// `count` is a lower bound.
+    /// Whether the real number may be higher than `count`.
     pub at_least: bool,
     /// Distinguishes the schedule from an earlier schedule with the same name.
     pub incarnation: Option<u64>,
     /// Why its execution was created; `triggered`: by hand.
     pub cause: Option<Cause>,
-    /// When it was fired by hand.
+    /// When the run was triggered manually.
     pub triggered_at: Option<Instant>,
     /// Id of its execution; `null`: it did not run.
     pub execution_id: Option<String>,
     /// State of the execution.
     pub state: Option<ExecutionState>,
-    /// Why it did not run, or why its execution is final; `null` until then.
+    /// Why the time was skipped, or why its execution finished. `null` while the execution is open.
     #[schema(value_type = Option<OccurrenceReason>)]
     pub reason: Option<String>,
     /// For `overlap`: the open execution that caused the skip.

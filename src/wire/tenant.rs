@@ -5,11 +5,11 @@ use utoipa::ToSchema;
 
 use crate::{Instant, Paused, QueueRetention, Rate};
 
-/// An isolation and quota boundary.
+/// A namespace for schedules and executions with its own quotas, usually one team or customer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Tenant {
-    /// Its name; must equal the one in the path.
+    /// The object's name. In a request, it must match the name in the path.
     pub tenant: Option<String>,
     /// The tenant's share of a queue's leases, relative to other tenants' weights: 1 to 10,000.
     pub weight: Option<u32>,
@@ -23,7 +23,7 @@ pub struct Tenant {
     pub open_executions_max: Option<u64>,
     /// How long to keep the tenant's finished executions if their queue sets no retention.
     pub retention: Option<QueueRetention>,
-    /// Opaque; the ETag. Checked in a request if present.
+    /// The object's ETag, an opaque value. If a request includes it, the change applies only if the revision still matches.
     pub revision: Option<String>,
     /// Current status, set by the server and ignored in requests.
     #[schema(read_only)]
@@ -34,11 +34,11 @@ pub struct Tenant {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TenantStatus {
-    /// Who paused it, when and why; `null`: it is not paused.
+    /// Who paused it, when and why. `null` if it is not paused.
     pub paused: Option<Paused>,
     /// When the tenant was created.
     pub created_at: Option<Instant>,
-    /// The operation that is deleting it; `null`: none is.
+    /// The operation that is deleting the tenant, or `null`.
     pub deletion: Option<String>,
 }
 
@@ -48,16 +48,16 @@ pub struct TenantStatus {
 pub struct TenantUsage {
     /// Name of the tenant.
     pub tenant: String,
-    /// Schedules, completed ones too.
+    /// Number of schedules, including completed ones.
     pub schedules: u64,
     /// Maximum number of schedules that it may have; `null`: no limit.
     pub schedules_max: Option<u64>,
-    /// Its executions that are not final.
+    /// Number of the tenant's executions that have not finished.
     pub open_executions: u64,
     /// Maximum number of open executions that it may have; `null`: no limit.
     pub open_executions_max: Option<u64>,
-    /// Live leases of its executions.
+    /// Number of the tenant's executions that workers are running.
     pub leased: u64,
-    /// Maximum number of live leases that it may have; `null`: no limit.
+    /// Maximum number of the tenant's executions that may run at once. `null`: no limit.
     pub max_leased: Option<u64>,
 }

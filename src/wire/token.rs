@@ -23,9 +23,9 @@ pub struct Token {
     pub parent: Option<String>,
     /// When it was created.
     pub created_at: Option<Instant>,
-    /// When it ends by itself; `null`: it does not.
+    /// When the token expires. `null` if it does not.
     pub expires_at: Option<Instant>,
-    /// When it was used last, to the hour; `null`: not yet.
+    /// When the token was last used, to the hour. `null` if it was never used.
     pub last_used_at: Option<Instant>,
 }
 
@@ -59,9 +59,9 @@ pub struct RotateToken {
 /// A token with its secret. The secret is shown only once.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NewToken {
-    /// What to send: `Authorization: Bearer …`. Nobody can read it again.
+    /// The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later.
     pub secret: String,
-    /// Its name and rights, as lists show them.
+    /// The token's name and permissions.
     pub token: Token,
 }
 

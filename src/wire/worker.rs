@@ -11,23 +11,23 @@ use crate::Instant;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Worker {
-    /// Id that it claims under.
+    /// The id that the worker sends in its claims.
     pub worker_id: String,
-    /// Queues of its last claim; `*`: every queue.
+    /// The queues named in the worker's last claim. `*` means every queue.
     pub queues: Vec<String>,
-    /// When it first called this leader.
+    /// When the current leader first received a request from the worker.
     pub first_seen_at: Option<Instant>,
-    /// When it last called.
+    /// When the leader last received a request from the worker.
     pub last_seen_at: Option<Instant>,
-    /// Live leases it holds.
+    /// Number of executions that the worker is running.
     pub leased: u32,
     /// Number of the worker's claims that are waiting for work.
     pub polling: u32,
     /// Whether the worker was asked to stop claiming.
     pub draining: bool,
-    /// Labels of its last claim.
+    /// The labels sent in the worker's last claim.
     pub labels: BTreeMap<String, String>,
-    /// Kinds of its last claim; `null`: all.
+    /// The job kinds named in the worker's last claim. `null` means all.
     pub kinds: Option<Vec<String>>,
 }
 

@@ -172,7 +172,10 @@ impl Api {
                 self.write_notes(sent.into()).await;
                 Reply::empty()
             }
-            _ => Reply::problem(&Error::new(Code::NoLeader, "not in office"), ""),
+            _ => Reply::problem(
+                &Error::new(Code::NoLeader, "this node is not the leader"),
+                "",
+            ),
         }
     }
 }

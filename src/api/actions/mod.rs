@@ -105,7 +105,7 @@ impl Done {
 pub fn unexpected(outcome: &Outcome) -> Error {
     Error::new(
         Code::Internal,
-        format!("apply answered a command with {outcome:?}"),
+        format!("the state machine returned an unexpected result for the command: {outcome:?}"),
     )
 }
 
@@ -197,7 +197,12 @@ impl Api {
             self.recall(purpose.key, call.part("tenant"))?;
             self.recall(purpose.key, "")?;
         }
-        answer.ok_or_else(|| Error::new(Code::Internal, "a command without an answer"))
+        answer.ok_or_else(|| {
+            Error::new(
+                Code::Internal,
+                "the state machine returned no result for the command",
+            )
+        })
     }
 
     /// Carries one command; a refusal is an error.

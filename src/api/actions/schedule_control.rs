@@ -37,7 +37,7 @@ impl Api {
             Some("request") => Some(wire::CancelMode::Request),
             Some("now") => Some(wire::CancelMode::Now),
             Some(other) => {
-                let detail = format!("{other:?} is neither request nor now");
+                let detail = format!("{other:?} is not valid; use request or now");
                 return Err(Error::parameter("query:cancel_open", detail));
             }
         };

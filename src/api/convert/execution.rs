@@ -38,7 +38,7 @@ pub fn submission(
     let unique = wire.unique.as_ref().map(|u| {
         let place = at.key("unique");
         if u.on_conflict == Some(wire::OnConflict::BufferOne) && after.is_some() {
-            let detail = "buffer_one waits only for the execution that has the key; remove after";
+            let detail = "\"on_conflict\": \"buffer_one\" cannot be combined with \"after\"; remove one of them";
             issues.add(&place.key("on_conflict"), "contradiction", detail);
         }
         UniqueKey {
@@ -95,7 +95,7 @@ fn after(issues: &mut Issues, at: &At<'_>, wire: &wire::SubmitExecution) -> Opti
             issues.add(
                 &place,
                 "required",
-                "is required with run_if and otherwise: the ids of the executions to wait for",
+                "is required when \"run_if\" or \"otherwise\" is set: list the ids of the executions to wait for",
             );
         }
         return None;

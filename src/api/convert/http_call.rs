@@ -45,7 +45,7 @@ pub fn expand(issues: &mut Issues, at: &At<'_>, wire: &mut TemplateWire<'_>) {
                     for wrong in error.errors {
                         let pointer = format!("{}{}", payload_at.pointer(), wrong.pointer);
                         let detail = format!(
-                            "{}; kind {KIND} is an HTTP call: write it as \"http\"",
+                            "{}; the kind {KIND} is reserved for HTTP jobs: describe the request in the field \"http\" instead",
                             wrong.detail
                         );
                         issues.add_at(pointer, &wrong.code, detail);

@@ -99,8 +99,7 @@ pub fn asked(
     let on = events(issues, &at.key("on"), &words, teller);
     if on.contains_key(&NoticeEvent::Recovered) {
         if !on.keys().copied().any(is_problem) {
-            let detail =
-                "recovered follows a notification about a problem, so add an event such as failed";
+            let detail = "the event recovered is sent only after a notification about a problem; also list an event such as failed";
             issues.add(&at.key("on"), "contradiction", detail);
         } else if teller == Teller::Submission && !has_channels {
             let detail =

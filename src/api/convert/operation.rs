@@ -85,7 +85,11 @@ pub fn changes(
             "required",
             "is required: queue, priority, retry or timeouts",
         ),
-        (false, Some(_)) => issues.add(&at, "invalid", "belongs to update_schedules"),
+        (false, Some(_)) => issues.add(
+            &at,
+            "invalid",
+            "is valid only with the action update_schedules",
+        ),
         _ => {}
     }
     let set = set?;
@@ -149,7 +153,7 @@ pub fn selection(
         ),
     ] {
         if given && !fits {
-            issues.add(&place.key(name), "invalid", format!("belongs to {whose}"));
+            issues.add(&place.key(name), "invalid", format!("is only for {whose}"));
         }
     }
     if let Some(detail) = reversed(filter.due_from.map(|at| at.0), filter.due_to.map(|at| at.0)) {
@@ -221,8 +225,8 @@ fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
     }
     let open = row.executions.made.saturating_sub(row.executions.ended);
     let when = match open < OPEN_MAX {
-        true => "its canaries have been tried",
-        false => "some have ended",
+        true => "its trial executions (canaries) have had their first attempt",
+        false => "some of them have finished",
     };
     Some(wire::OperationObstacle {
         code: "executions_open".to_owned(),

@@ -64,9 +64,9 @@ impl Sight<'_> {
             .get(&execution.queue)
             .and_then(|row| row.spec.ageing);
         let how = match ageing {
-            None => "goes first, however long this one waits: the queue has no ageing".to_owned(),
+            None => "is ready and always runs first, because the queue has no ageing to raise the priority of waiting executions".to_owned(),
             Some(span) => format!(
-                "is ready too; each {} of waiting counts as one priority more",
+                "is also ready; this execution's priority rises by one for each {} that it waits",
                 duration::format(span)
             ),
         };
@@ -178,7 +178,7 @@ fn after(execution: &Execution) -> wire::ExplainedGate {
         Verdict::Waits => (awaited.open.iter().collect(), "must end first"),
         Verdict::Unmet => (
             awaited.blocker().into_iter().collect(),
-            "did not end as asked",
+            "did not end with the result that run_if requires",
         ),
     };
     let blockers: Vec<_> = ids
@@ -288,7 +288,7 @@ pub(crate) fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Optio
         | Gate::KeyPause => {
             format!("{what} (paused)")
         }
-        Gate::QueueAccess => format!("{what} (closed to its tenant)"),
+        Gate::QueueAccess => format!("{what} (the tenant is not allowed to use it)"),
         Gate::ClusterThrottle
         | Gate::TenantThrottle
         | Gate::QueueThrottle

@@ -29,7 +29,7 @@ impl Sight<'_> {
         };
         let completed = match &status.state {
             ScheduleState::Completed { at } => {
-                let detail = format!("it has completed at {at} and never fires again");
+                let detail = format!("the schedule completed at {at} and will never fire again");
                 shut("completed", detail)
             }
             _ => open("completed"),
@@ -64,7 +64,7 @@ fn due_gate(status: &ScheduleStatus, now: Timestamp) -> wire::ExplainedGate {
             let open = status.open.iter().take(BLOCKERS_SHOWN);
             let blockers: Vec<String> = open.map(ToString::to_string).collect();
             let detail = format!(
-                "its next occurrence follows the end of {}",
+                "its next run will be scheduled when {} has finished",
                 blockers.join(", ")
             );
             wire::ExplainedGate {
@@ -121,8 +121,7 @@ fn quota_gate(refusal: &Refusal) -> wire::ExplainedGate {
             }
         }
         _ => {
-            let detail =
-                "its next occurrence would be skipped: its queue is not open to its tenant";
+            let detail = "its next occurrence would be skipped: its tenant is not in the queue's allowed_tenants";
             shut("quota", detail.to_owned())
         }
     }
@@ -138,8 +137,10 @@ fn last_skip(status: &ScheduleStatus) -> Option<String> {
         .map(|id| format!(", behind {id}"))
         .unwrap_or_default();
     Some(match record.count {
-        1 => format!("its last nominal time, {from}, did not run ({reason}{blocker})"),
-        n => format!("its last {n} nominal times, {from} to {to}, did not run ({reason}{blocker})"),
+        1 => format!("its last scheduled time, {from}, did not run ({reason}{blocker})"),
+        n => {
+            format!("its last {n} scheduled times, {from} to {to}, did not run ({reason}{blocker})")
+        }
     })
 }
 

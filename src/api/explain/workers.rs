@@ -104,7 +104,7 @@ impl<'a> Crew<'a> {
         });
         if takers.is_empty() {
             return Some(format!(
-                "no worker of queue {queue} may take work of its tenant"
+                "no worker of queue {queue} has a token for the execution's tenant"
             ));
         }
         takers.retain(|w| !w.draining);

@@ -31,7 +31,7 @@ pub fn routes() -> Vec<Route> {
             .reads()
             .narrows()
             .lists()
-            .param("tenant", "string", "Only this tenant and what belongs to it.")
+            .param("tenant", "string", "Only records about this tenant and its objects.")
             .param(
                 "object",
                 "string",
@@ -40,7 +40,7 @@ pub fn routes() -> Vec<Route> {
                  requests).",
             )
             .param("id", "string", "Only objects of this name.")
-            .param("since", "instant", "At or after this time.")
+            .param("since", "instant", "Only records from this time or later.")
             .param("until", "instant", "Before it.")
             .gives_page::<wire::AuditRecord>("A page.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
@@ -48,7 +48,7 @@ pub fn routes() -> Vec<Route> {
             .says("audit", "Lists the audit log's hash chain with its records, oldest link first. The responding node verifies it.")
             .reads()
             .lists()
-            .gives_page::<wire::AuditLink>("A page; the log is intact if no item of any page has a `problem`.")
+            .gives_page::<wire::AuditLink>("A page of the chain. The audit log is intact if no item on any page has a `problem`.")
             .refuses(&[Code::InvalidCursor]),
     ]
 }

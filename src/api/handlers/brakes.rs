@@ -30,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
             .says("brakes", "Sets the circuit breaker; mode `off` removes it.")
             .writes()
             .takes::<wire::Brake>()
-            .gives::<wire::Brake>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Brake>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
     };
     let gets = |pattern, id| {
         Route::new("GET", pattern, id, handler!(get))

@@ -37,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
             .writes().conditional().param("cursor", "string", moves::CURSOR)
             .takes::<wire::Calendar>()
             .gives::<wire::Calendar>(201, "Created.")
-            .gives::<wire::Calendar>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Calendar>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[Code::TenantNotFound, Code::RevisionMismatch, Code::QuotaReached, Code::InvalidCursor]),
         Route::new("GET", ITEM, "getCalendar", handler!(get))
             .says("calendars", "Reads a calendar.").reads()

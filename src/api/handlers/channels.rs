@@ -32,8 +32,8 @@ const TEST: &str = "/v1/tenants/{tenant}/channels/{channel}:test";
 const TEST_START: Millis = Millis::secs(10);
 /// How long a test waits in all. A delivery times out sooner than the rest of this.
 const TEST_WAIT: Millis = Millis::secs(28);
-const NOT_STARTED: &str = "no node took the test message; check that http_calls.enabled is true, and that the tenant and the \
-    queue default are not paused";
+const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that the tenant and the queue default \
+ are not paused";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -46,14 +46,14 @@ pub(super) fn routes() -> Vec<Route> {
             .conditional()
             .takes::<wire::Channel>()
             .gives::<wire::Channel>(201, "Created.")
-            .gives::<wire::Channel>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Channel>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[
                 Code::TenantNotFound,
                 Code::RevisionMismatch,
                 Code::QuotaReached,
             ]),
         Route::new("GET", ITEM, "getChannel", handler!(get))
-            .says("channels", "Reads a channel, and whether it delivers.")
+            .says("channels", "Reads a channel with its delivery status.")
             .reads()
             .gives::<wire::Channel>(200, "The channel.")
             .refuses(&[Code::TenantNotFound, Code::ChannelNotFound]),

@@ -85,7 +85,7 @@ fn members_and_log() -> Vec<Route> {
         )
         .needs(Right::Operate)
         .may_take::<wire::TransferLeadership>()
-        .gives::<wire::Transferred>(200, "Whether another node leads now."),
+        .gives::<wire::Transferred>(200, "Whether another node is now the leader."),
         act(
             "/v1/cluster:accept-clock",
             "acceptClock",

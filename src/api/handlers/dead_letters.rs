@@ -49,7 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
             .writes()
             .needs(Right::Operate)
             .takes::<wire::DeadLetterLimit>()
-            .gives::<wire::DeadLetterLimit>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::DeadLetterLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[Code::QueueNotFound]),
     ]
 }

@@ -28,8 +28,8 @@ use punctual_state::reader::Found;
 use punctual_state::reader::lists::{Listing, Selector};
 use punctual_wire as wire;
 
-const KEEP_LATEST: &str = "For a unique key whose `on_conflict` is `buffer_one` or left out: the submission replaces the execution \
-    with that key that has not started. A running one continues, and the latest payload runs after it.";
+const KEEP_LATEST: &str = "Replaces the waiting execution that has the same unique key, so that only the latest payload runs. A running execution \
+ with that key continues, and the new one runs after it. The key's `on_conflict` must be `buffer_one` or omitted.";
 const CONTAINS: &str =
     "Only executions whose id, kind or schedule name contains this text, ignoring case.";
 const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
@@ -61,7 +61,7 @@ fn writes() -> Vec<Route> {
             .param("keep_latest", "boolean", KEEP_LATEST)
             .adds_work()
             .takes::<wire::SubmitExecution>()
-            .gives::<wire::Execution>(201, "Created. With `Prefer: return=minimal` only its id.")
+            .gives::<wire::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
             .gives::<wire::Execution>(200, "An existing execution, or the result of a dry run.")
             .refuses(SUBMIT),
         batch::route().param("keep_latest", "boolean", KEEP_LATEST),
@@ -78,7 +78,7 @@ fn writes() -> Vec<Route> {
         .writes()
         .conditional()
         .may_take::<wire::Cancel>()
-        .gives::<wire::CancelResult>(200, "What it did.")
+        .gives::<wire::CancelResult>(200, "The outcome of the cancel request.")
         .refuses(&[
             Code::TenantNotFound,
             Code::ExecutionNotFound,
@@ -105,12 +105,12 @@ fn reads() -> Vec<Route> {
             .param(
                 "view",
                 "string",
-                "`basic` (default) leaves payloads out; `full`.",
+                "`basic` (default) omits payloads, and `full` includes them.",
             )
             .param("schedule", "string", "Only executions of this schedule.")
             .param("queue", "string", "Only executions in this queue.")
             .param("kind", "string", "Only executions of this kind.")
-            .param("label", "string", "`name=value`, or `name` for any value.")
+            .param("label", "string", "Filter by `name=value`, or by `name`.")
             .param(
                 "group",
                 "string",
@@ -235,7 +235,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         None | Some("full") => true,
         Some("basic") => false,
         Some(other) => {
-            let detail = format!("{other:?} is neither basic nor full");
+            let detail = format!("{other:?} is not valid; use basic or full");
             return Err(Error::parameter("query:view", detail));
         }
     };

@@ -29,7 +29,7 @@ const UNREAD: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Vec<Route> {
     const AFTER: &str = "Where to start: after a log index, an `event_id` or a `next` value; `oldest`; or `now` (default).";
-    const ACTION: &str = "Only this action (`execution.succeeded`) or kind of object (`schedule`); several with commas.";
+    const ACTION: &str = "Only events with this action (`execution.succeeded`) or object type (`schedule`). Separate several values with commas.";
     const STREAMS: &str =
         "Streams changes as server-sent events, in order. `Last-Event-ID` overrides `after`.";
     let events = |pattern, id, handler, summary| {
@@ -40,8 +40,16 @@ pub(super) fn routes() -> Vec<Route> {
             .param("after", "string", AFTER)
             .param("tenant", "string", "Only events of this tenant.")
             .param("action", "string", ACTION)
-            .param("queue", "string", "Only work of this queue.")
-            .param("kind", "string", "Only work of this kind.")
+            .param(
+                "queue",
+                "string",
+                "Only events about executions in this queue.",
+            )
+            .param(
+                "kind",
+                "string",
+                "Only events about executions of this kind.",
+            )
             .refuses(&[Code::EventsGone, Code::FeedDisabled, Code::TenantNotFound])
     };
     let polls = events(

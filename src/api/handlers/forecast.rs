@@ -37,7 +37,7 @@ pub(super) fn route() -> Route {
         .reads()
         .narrows()
         .param("start", "instant", "A time in the first minute of the forecast. Default: now.")
-        .param("minutes", "integer", "How many minutes.")
+        .param("minutes", "integer", "Length of the forecast in minutes.")
         .param("tenant", "string", "Only schedules of this tenant.")
         .param("queue", "string", "Only schedules of this queue.")
         .gives::<wire::Forecast>(200, "The forecast.")

@@ -41,7 +41,7 @@ pub fn routes() -> Vec<Route> {
             "/v1/kinds/{kind}:resume",
             "resumeKind",
             handler!(resume),
-            "Grants it again.",
+            "Resumes a paused job kind, so that workers can claim its executions again.",
         ),
     ]
 }

@@ -25,7 +25,7 @@ pub(super) fn routes() -> Vec<Route> {
             .says("tenants", put)
             .writes()
             .takes::<wire::IndexedLabels>()
-            .gives::<wire::IndexedLabels>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::IndexedLabels>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[Code::TenantNotFound, Code::QuotaReached]),
         Route::new("GET", PATH, "getIndexedLabels", handler!(get_labels))
             .says("tenants", "Shows the labels that a tenant indexes.")

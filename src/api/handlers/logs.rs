@@ -64,7 +64,7 @@ pub(super) fn routes() -> Vec<Route> {
             .writes()
             .needs(Right::Operate)
             .takes::<wire::LogLimit>()
-            .gives::<wire::LogLimit>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::LogLimit>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[Code::QueueNotFound]),
     ]);
     rows

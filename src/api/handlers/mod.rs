@@ -162,7 +162,7 @@ fn page_of<K: AsRef<str>, T: Serialize>(
     Reply::json(200, &Page { items, next_cursor })
 }
 
-/// Reads a wish for a label: `name=value`, or `name` for any value.
+/// Reads a wish for a label: Filter by `name=value`, or by `name`.
 pub(crate) fn label_of(text: &str) -> (String, Option<String>) {
     match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), Some(value.to_owned())),

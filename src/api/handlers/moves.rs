@@ -24,7 +24,10 @@ const PAGE: usize = 100;
 /// Where a dry run begins. Whoever pages through one must not write by forgetting `dry_run`.
 pub(super) fn query(call: &Call) -> Result<ListQuery, Error> {
     if call.rehearsal.is_none() && call.param("cursor")?.is_some() {
-        return Err(Error::parameter("query:cursor", "belongs to dry_run=true"));
+        return Err(Error::parameter(
+            "query:cursor",
+            "is valid only with dry_run=true",
+        ));
     }
     ListQuery::of(call)
 }

@@ -110,7 +110,11 @@ pub(super) async fn begin(
         issues.add(&root.key("action"), "invalid", detail);
     }
     if body.mode.is_some() && body.action != OperationAction::Cancel {
-        issues.add(&root.key("mode"), "invalid", "belongs to cancel");
+        issues.add(
+            &root.key("mode"),
+            "invalid",
+            "is valid only with the action cancel",
+        );
     }
     let care = Care {
         rate: body.rate,

@@ -77,7 +77,7 @@ pub(super) fn routes() -> Vec<Route> {
         plans(write("/v1/plans", "createPlan", handler!(create), "Plans the changes that make a collection match its manifests, and checks them against policies."))
             .takes::<wire::CreatePlan>()
             .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
-        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions and pins the versions that it replaces."))
+        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions. The versions that it replaces can then be applied again only with `unpin`."))
             .takes::<wire::CreateRollback>()
             .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
         plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that makes the job's current state at its provider the desired state."))
@@ -87,7 +87,7 @@ pub(super) fn routes() -> Vec<Route> {
             .refuses(&[Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
         read("/v1/plans", "listPlans", handler!(list), "Lists plans, newest first.")
             .lists()
-            .param("collection", "string", "Only this collection.")
+            .param("collection", "string", "Only items of this collection.")
             .gives_page::<wire::Plan>("A page."),
         read("/v1/plans/{plan}", "getPlan", handler!(get), "Reads a plan by its id or hash.")
             .gives::<wire::Plan>(200, "The plan, without its changes.")
@@ -102,8 +102,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn reopening() -> Route {
-    let summary =
-        "Lifts the rejection of a plan, or lets a plan continue that a failed wave has stopped.";
+    let summary = "Reopens a plan that was rejected, or whose rollout stopped because too many changes failed.";
     write(
         "/v1/plans/{plan}:reopen",
         "reopenPlan",

@@ -62,7 +62,7 @@ pub(super) fn routes() -> Vec<Route> {
         )
         .says(
             "plans",
-            "Observes, repairs or pauses a schedule at a provider, or decides on its operation.",
+            "Rereads, repairs, pauses or resumes an external job, or approves, undoes or abandons its current operation.",
         )
         .writes()
         .needs(Right::Operate)
@@ -109,8 +109,8 @@ fn reads() -> [Route; 5] {
             "Lists the health of resources.",
         )
         .lists()
-        .param("collection", "string", "Only this collection.")
-        .param("provider", "string", "Only at this provider.")
+        .param("collection", "string", "Only items of this collection.")
+        .param("provider", "string", "Only resources at this provider.")
         .param(
             "sync",
             "string",
@@ -121,7 +121,7 @@ fn reads() -> [Route; 5] {
             "/v1/drift:summary",
             "getControlSummary",
             handler!(summary),
-            "Counts drift, operations and plans that wait.",
+            "Shows counts of drifted resources, pending operations and plans that are waiting for approval.",
         )
         .gives::<wire::ControlSummary>(200, "The counts."),
         read(

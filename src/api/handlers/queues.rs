@@ -60,13 +60,13 @@ fn definitions() -> Vec<Route> {
         Route::new("PUT", ITEM, "putQueue", handler!(put))
             .says(
                 "queues",
-                "Creates or replaces a queue; equal content changes nothing.",
+                "Creates or replaces a queue; sending the same content again changes nothing.",
             )
             .writes()
             .conditional()
             .takes::<wire::Queue>()
             .gives::<wire::Queue>(201, "Created.")
-            .gives::<wire::Queue>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Queue>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[Code::RevisionMismatch, Code::QuotaReached]),
         Route::new("GET", ITEM, "getQueue", handler!(get))
             .says("queues", "Reads a queue.")

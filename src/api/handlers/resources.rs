@@ -45,7 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Lists the resources that manifests manage, by kind and name.",
         )
         .lists()
-        .param("collection", "string", "Only this collection.")
+        .param("collection", "string", "Only items of this collection.")
         .gives_page::<wire::ResourceSpec>("A page."),
         read(
             "/v1/resources/{resource}",
@@ -53,7 +53,7 @@ pub(super) fn routes() -> Vec<Route> {
             handler!(get),
             "Reads a managed resource, such as `Queue%2Fmail`.",
         )
-        .gives::<wire::ResourceSpec>(200, "Its newest version.")
+        .gives::<wire::ResourceSpec>(200, "The resource's newest version.")
         .refuses(&[Code::ResourceNotFound]),
         read(
             "/v1/resources/{resource}/history",
@@ -82,7 +82,7 @@ pub(super) fn routes() -> Vec<Route> {
             .reads()
             .needs(Right::Administer)
             .takes::<wire::TestPolicy>()
-            .gives::<wire::TestedPlans>(200, "Its findings, by plan."),
+            .gives::<wire::TestedPlans>(200, "The policy's findings for each plan."),
     ]
 }
 

@@ -48,18 +48,18 @@ const CREATE: &[Code] = &[
 
 fn puts() -> Vec<Route> {
     let put = Route::new("PUT", ITEM, "putSchedule", handler!(write::put))
-        .says("schedules", "Creates or replaces a schedule; equal content changes nothing.")
+        .says("schedules", "Creates or replaces a schedule; sending the same content again changes nothing.")
         .writes()
         .adds_work()
         .conditional()
         .param(
             "pending",
             "string",
-            "`keep` (default): occurrences already due run first; `drop`: they are recorded as superseded.",
+            "What happens to runs of the old definition that are due but have not fired. `keep` (default) fires them; `drop` records them as skipped with the reason `superseded`.",
         )
         .takes::<wire::Schedule>()
         .gives::<wire::Schedule>(201, "Created.")
-        .gives::<wire::Schedule>(200, "Updated or unchanged; `X-Outcome` says which.")
+        .gives::<wire::Schedule>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
         .refuses(PUT);
     let mut patch = put.clone().param(
         "payload",
@@ -89,7 +89,10 @@ fn puts() -> Vec<Route> {
         .adds_work()
         .takes::<wire::Schedule>()
         .gives::<wire::Schedule>(201, "Created.")
-        .gives::<wire::Schedule>(200, "What a dry run would create.")
+        .gives::<wire::Schedule>(
+            200,
+            "The result of a dry run: the object that would be created.",
+        )
         .refuses(CREATE),
         Route::new(
             "POST",
@@ -167,7 +170,7 @@ fn actions() -> Vec<Route> {
         .adds_work()
         .may_take::<wire::TriggerSchedule>()
         .gives::<wire::TriggerResult>(201, "The execution that was created.")
-        .gives::<wire::TriggerResult>(200, "What a dry run would create."),
+        .gives::<wire::TriggerResult>(200, "The result of a dry run: the object that would be created."),
         action(
             "/v1/tenants/{tenant}/schedules/{schedule}:backfill",
             "backfillSchedule",
@@ -228,12 +231,12 @@ fn reads() -> Vec<Route> {
             .param(
                 "view",
                 "string",
-                "`basic` (default) leaves payloads out; `full`.",
+                "`basic` (default) omits payloads, and `full` includes them.",
             )
             .param(
                 "state",
                 "string",
-                "`active`, `paused`, `completed`; several with commas.",
+                "Only schedules in these states, separated by commas: `active`, `paused`, `completed`.",
             )
             .param(
                 "calendar",
@@ -248,11 +251,11 @@ fn reads() -> Vec<Route> {
             )
             .param("queue", "string", "Only schedules in this queue.")
             .param("kind", "string", "Only schedules of this kind.")
-            .param("label", "string", "`name=value`, or `name` for any value.")
+            .param("label", "string", "Filter by `name=value`, or by `name`.")
             .param(
                 "last_outcome",
                 "string",
-                "State in which the last execution ended.",
+                "Only schedules whose last execution ended in this state.",
             )
             .gives_page::<wire::Schedule>("A page.")
             .refuses(&[Code::TenantNotFound, Code::InvalidCursor]),
@@ -310,7 +313,7 @@ fn times() -> Vec<Route> {
         .param(
             "view",
             "string",
-            "`basic` (default) leaves payloads out; `full`.",
+            "`basic` (default) omits payloads, and `full` includes them.",
         )
         .gives_page::<wire::Generation>("A page.")
         .refuses(PAGE),

@@ -27,7 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
             .says("channels", summary)
             .writes()
             .takes::<wire::Notify>()
-            .gives::<wire::Notify>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Notify>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(missing)
     };
     let get = |pattern, id, summary, missing: &'static [Code]| {
@@ -42,7 +42,7 @@ pub(super) fn routes() -> Vec<Route> {
         put(
             TENANT,
             "putTenantNotify",
-            "Names the channels that hear about all jobs of a tenant; `{}` removes them.",
+            "Sets the channels that are notified about all jobs of a tenant; `{}` removes them.",
             tenant,
         ),
         get(
@@ -54,7 +54,7 @@ pub(super) fn routes() -> Vec<Route> {
         put(
             QUEUE,
             "putQueueNotify",
-            "Names the channels that hear about all jobs in a queue; `{}` removes them. Each job uses its own tenant's channels.",
+            "Sets the channels that are notified about all jobs in a queue; `{}` removes them. Each job uses its own tenant's channels.",
             queue,
         ),
         get(

@@ -115,7 +115,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         check(
             "recovered",
             status.recovered,
-            "the node has applied everything that it served before its last stop",
+            "the node has caught up to where it was before its last restart",
         ),
         check("leader", status.leader.is_some() && !is_left_out, leader),
         check("accepting", !api.is_stopping(), "the node is not stopping"),
@@ -137,7 +137,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         let detail = match clock.confirmed {
             // Still ready: nobody can shorten it.
             true if clock.ahead_ms < -1_000 => format!(
-                "the wall clock was set back: the cluster's time is {} ms ahead of it, and goes at half speed until they meet",
+                "the wall clock was set back: the cluster's time is {} ms ahead of it, and runs at half speed until the wall clock catches up",
                 clock.ahead_ms.unsigned_abs()
             ),
             true => match clock.corrected_at {

@@ -48,14 +48,14 @@ fn tenants() -> Vec<Route> {
         Route::new("PUT", ITEM, "putTenant", handler!(put))
             .says(
                 "tenants",
-                "Creates or replaces a tenant; equal content changes nothing.",
+                "Creates or replaces a tenant; sending the same content again changes nothing.",
             )
             .needs(Right::Administer)
             .writes()
             .conditional()
             .takes::<wire::Tenant>()
             .gives::<wire::Tenant>(201, "Created.")
-            .gives::<wire::Tenant>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Tenant>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[Code::RevisionMismatch, Code::QuotaReached]),
         Route::new("GET", ITEM, "getTenant", handler!(get))
             .says("tenants", "Reads a tenant.")
@@ -114,7 +114,7 @@ fn keys() -> Vec<Route> {
             "/v1/tenants/{tenant}/keys/{key}:resume",
             "resumeKey",
             handler!(resume_key),
-            "Grants it again.",
+            "Resumes a paused concurrency key, so that workers can claim its executions again.",
         ),
         Route::new(
             "GET",

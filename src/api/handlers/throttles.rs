@@ -38,7 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .writes()
             .takes::<wire::Throttle>()
-            .gives::<wire::Throttle>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Throttle>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
     };
     let gets = |pattern, id| {
         Route::new("GET", pattern, id, handler!(get))
@@ -104,7 +104,8 @@ fn spec(
     let (mut issues, root) = (Issues::default(), At::Root);
     let place = root.key("max_leased");
     if body.max_leased.is_some() && matches!(scope, PauseScope::Kind(_)) {
-        let detail = "leases are not counted by kind: give a rate, or use a concurrency key";
+        let detail =
+            "is not supported for a job kind; set a rate instead, or use a concurrency key";
         issues.add(&place, "invalid", detail);
     }
     let spec = ThrottleSpec {

@@ -56,7 +56,7 @@ pub fn routes() -> Vec<Route> {
             "/v1/tokens/{token}:rotate",
             "rotateToken",
             handler!(rotate),
-            "Replaces a token's secret. The old secret, and the tokens minted with it, expire after `keep_old`.",
+            "Replaces a token's secret. The old secret, and the tokens derived with it, expire after `keep_old`.",
         ))
         .may_take::<wire::RotateToken>()
         .refuses(&[Code::TokenNotFound, Code::Forbidden]),
@@ -215,11 +215,11 @@ async fn mint(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     let parent = own_token(&call)?;
     if parent.id.is_identity() {
-        let detail = "a session from single sign-on cannot mint tokens; use the session itself, or ask an admin for a token";
+        let detail = "a session from single sign-on cannot create derived tokens; use the session itself, or ask an admin for a token";
         return Err(Error::new(Code::Forbidden, detail));
     }
     if parent.spec.parent.is_some() {
-        let detail = "a derived token cannot mint tokens; use its parent token";
+        let detail = "a derived token cannot create derived tokens; use its parent token";
         return Err(Error::new(Code::Forbidden, detail));
     }
     let given = &parent.spec;

@@ -28,7 +28,7 @@ pub(super) fn routes() -> Vec<Route> {
                 would change.")
             .writes().param("cursor", "string", moves::CURSOR)
             .takes::<wire::PutTzdata>()
-            .gives::<wire::Tzdata>(200, "Updated or unchanged; `X-Outcome` says which.")
+            .gives::<wire::Tzdata>(200, "The object was updated, or already had this content. The `X-Outcome` header says which.")
             .refuses(&[Code::Contended, Code::InvalidCursor]),
     ]
 }

@@ -21,11 +21,11 @@ punctual_leader::metrics! {
     /// Metrics of manifests, plans and providers.
     ControlMetric {
         Resources: Gauge "resources" Count ["sync"]
-            "Managed resources by their health: a sync state, `failing`, `not_running` or `paused`."
-            => "`failed` and `quarantined` wait for a person; `unknown` resolves itself. `punctual drift list` says what to do.";
+            "Resources that manifests manage, by health: a sync state such as `in_sync`, or `failing`, `not_running` or `paused`."
+            => "Resources that are `failed` or `quarantined` need an operator; `unknown` resolves automatically. `punctual drift list` says what to do.";
         DriftAge: Gauge "drift_age_seconds" Seconds []
             "Age of the oldest drift that is not ignored."
-            => "Look at it above an hour: `punctual drift fix` or `accept`.";
+            => "Alert above an hour. `punctual drift fix` restores a resource, and `punctual drift accept` keeps the change.";
         CollectionResources: Gauge "collection_resources" Count ["collection" "sync"]
             "`punctual_resources` for each collection, for routing alerts to teams.";
         CollectionDriftAge: Gauge "collection_drift_age_seconds" Seconds ["collection"]
@@ -34,10 +34,10 @@ punctual_leader::metrics! {
             "Plans that are partly applied and have made no progress for 10 seconds."
             => "Finish them with `punctual apply --plan HASH`, or reject them.";
         Backlog: Gauge "steps_due" Count []
-            "Operations on resources whose step is due.";
+            "Changes to external jobs whose next step is due.";
         BacklogAge: Gauge "step_due_age_seconds" Seconds []
-            "How long the oldest step has been due."
-            => "Look at it above 15 minutes: a provider is down, paused or has no worker, or a policy holds the step back.";
+            "How long the oldest due step of a change to an external job has been waiting."
+            => "Alert above 15 minutes: a provider is down, paused or has no worker, or a policy blocks the step.";
         UnknownAge: Gauge "step_unknown_age_seconds" Seconds []
             "Age of the oldest request to a provider whose outcome is unknown."
             => "Page above 5 minutes: the provider cannot be read, and a job may be in either state.";
@@ -46,22 +46,22 @@ punctual_leader::metrics! {
         ApprovalAge: Gauge "plan_approval_age_seconds" Seconds []
             "Age of the oldest plan that waits for approval.";
         Denials: Gauge "policy_denials" Count ["rule"]
-            "Plans of the last hour, and operations, that a policy denies; a rule appears while it denies any.";
+            "Current operations, and plans from the last hour, that a policy rule denies. Rules that deny nothing are absent.";
         Stale: Gauge "provider_stale" Count ["provider"]
             "1 if the provider's last scan was incomplete, or none was complete for three scan periods."
-            => "At 1 drift goes unnoticed. `punctual provider list` says why.";
+            => "While it is 1, changes to the provider's jobs may go undetected. `punctual provider list` says why.";
         ScanAge: Gauge "provider_scan_age_seconds" Seconds ["provider"]
             "Time since the provider's last complete scan began; absent before the first.";
         Braked: Gauge "provider_brake_engaged" Count ["provider"]
-            "1 while only probes go to the provider.";
+            "1 while the provider's circuit breaker is engaged, so that only single trial requests are sent to it.";
         Unmanaged: Gauge "provider_unmanaged_jobs" Count ["provider"]
             "Jobs at the provider that have no manifest.";
         Sent: Counter "provider_calls_total" Count ["provider"]
-            "Mutations that were allowed, since the provider was created. Every node shows all of them: take `max`.";
+            "Writes to the provider that were authorised since it was created. Every node reports the cluster's total, so aggregate with `max`.";
         Throttled: Counter "provider_calls_throttled_total" Count ["provider"]
-            "Mutations that the provider throttled.";
+            "Writes that the provider throttled.";
         Resolved: Counter "provider_calls_resolved_total" Count ["provider"]
-            "Mutations whose response was lost and whose outcome was later observed.";
+            "Writes to the provider whose response was lost and whose outcome was later observed.";
     }
 }
 

@@ -211,7 +211,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         Quota::Tokens if limit == limits::TOKENS_MINTED.max => (
             scope,
             format!(
-                "the token has minted {current} tokens, and the limit is {limit}; revoke some or let them expire"
+                "the token has {current} derived tokens, and the limit is {limit}; revoke some or let them expire"
             ),
         ),
         Quota::IndexedLabels => (

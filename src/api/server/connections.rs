@@ -255,7 +255,9 @@ impl Connection {
         drop(answer);
         // Behind the answer: a cut takes the rest of it away, which must not look like its end.
         if self.turn.lock().is_cut {
-            return Some(Err(std::io::Error::other("cut for others")));
+            return Some(Err(std::io::Error::other(
+                "the response was aborted to free memory for other requests",
+            )));
         }
         self.holds(left);
         (!piece.is_empty()).then_some(Ok(piece))

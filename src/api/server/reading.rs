@@ -312,7 +312,7 @@ pub(super) fn unread_head(answer: &[u8], has_bare_feed: bool) -> Bytes {
 
 /// The answer to HTTP where HTTPS is spoken.
 pub(super) fn not_secured() -> Bytes {
-    let detail = "this node speaks https; write https:// where you wrote http://";
+    let detail = "this node accepts only HTTPS; write https:// instead of http://";
     whole(&Error::new(Code::MalformedRequest, detail))
 }
 

@@ -73,7 +73,7 @@ pub(super) async fn serve<S>(
         () = silence(carrier, &config) => tracing::debug!("the connection has stalled"),
         served = serving => {
             if let Err(error) = served {
-                tracing::debug!(%error, "a connection ended");
+                tracing::debug!(%error, "an API connection ended with an error");
             }
         }
     }

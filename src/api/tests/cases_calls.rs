@@ -334,7 +334,7 @@ async fn a_key_repeats_deletions_and_changes_too() {
         .must(422);
     assert_eq!(other.code(), "idempotency_conflict");
     let detail = other.body["detail"].as_str().unwrap();
-    assert!(detail.contains("answered with revision"), "{detail}");
+    assert!(detail.contains("response was revision"), "{detail}");
     // Without a look ahead: apply finds this one.
     let target = "/v1/queues/twice";
     let made = node.ask_with("PUT", target, "{}", &key).await.must(201);

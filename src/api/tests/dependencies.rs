@@ -75,7 +75,7 @@ async fn a_failure_runs_the_other_branch_and_replays_keep_the_order() {
         why["summary"]
             .as_str()
             .unwrap()
-            .contains("charge-17 did not end as asked")
+            .contains("charge-17 did not end with the result")
     );
     assert_eq!(
         post("ship-17:replay").await.must(409).body["blocker"],

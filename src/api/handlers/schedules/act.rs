@@ -198,8 +198,9 @@ fn count_backfill(
     let all = count_times(rule, range, &BTreeSet::new(), most);
     let mut issues = Issues::default();
     if all.matched > most {
-        let detail =
-            format!("begins a range with more than {most} nominal times: backfill it in parts");
+        let detail = format!(
+            "begins a range with more than {most} scheduled times; split it into several backfills"
+        );
         issues.add(&At::Root.key("from"), "too_long", detail);
     }
     issues.finish()?;

@@ -31,7 +31,7 @@ fn put_of(
         None | Some("keep") => false,
         Some("drop") => true,
         Some(other) => {
-            let detail = format!("{other:?} is neither keep nor drop");
+            let detail = format!("{other:?} is not valid; use keep or drop");
             return Err(Error::parameter("query:pending", detail));
         }
     };
@@ -61,7 +61,7 @@ pub(super) async fn patch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         None | Some("merge") => false,
         Some("replace") => true,
         Some(other) => {
-            let detail = format!("{other:?} is neither merge nor replace");
+            let detail = format!("{other:?} is not valid; use merge or replace");
             return Err(Error::parameter("query:payload", detail));
         }
     };
