@@ -43,8 +43,10 @@
 mod audit;
 mod backup;
 mod batch;
+mod batches;
 mod brake;
 mod calendar;
+mod chain;
 mod channel;
 mod cluster;
 mod dead_letters;
@@ -85,8 +87,13 @@ mod worker;
 pub use audit::{AuditLink, AuditRecord, LinkedRecord};
 pub use backup::BackupStatus;
 pub use batch::{KeyedBatch, KeyedResult, KeyedResults};
+pub use batches::{AddToBatch, Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host};
 pub use brake::{Brake, BrakeStatus};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
+pub use chain::{
+    Chain, ChainedSchedule, ExecutionAdded, FullExecution, FullOccurrence, FullSchedule,
+    LeaseAdded, OccurrenceRecordAdded, ParentResult, ScheduleAdded,
+};
 pub use channel::{Channel, ChannelStatus, ChannelTest, ChannelType};
 pub use cluster::{
     AddMember, AdvanceClock, ClockNow, Cluster, ClusterLimits, Figure, Health, HealthCheck,

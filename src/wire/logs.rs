@@ -99,10 +99,14 @@ pub struct ReportLogs {
 }
 
 /// Fields added to [`ClaimResult`](crate::ClaimResult).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ClaimResultAdded {
+    /// The added fields of each lease, in the order of [`ClaimResult::leases`](crate::ClaimResult::leases). Both are read from
+    /// the same JSON array.
+    #[serde(skip_serializing)]
+    pub leases: Vec<crate::LeaseAdded>,
     /// Whether the cluster stores logs. It does once all nodes are upgraded.
     pub accepts_logs: bool,
 }

@@ -46,7 +46,7 @@ pub struct Schedule {
     /// Workers that get its executions first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefers: Option<Preference>,
-    /// When the schedule fires, such as a cron expression and its time zone.
+    /// When the schedule fires, such as a cron expression and its time zone. Empty with `after_schedules`.
     #[schema(required)]
     pub rule: Rule,
     /// What to do with occurrences that are late, after an outage for example.
@@ -259,7 +259,7 @@ pub struct Totals {
     pub cancelled: u64,
     /// Executions that ended `expired`.
     pub expired: u64,
-    /// Number of scheduled times that did not run, by reason.
+    /// Number of scheduled times that did not run, by reason. `parent` counts all skips that a parent schedule caused.
     pub skipped: BTreeMap<String, u64>,
 }
 
