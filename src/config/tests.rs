@@ -233,7 +233,7 @@ fn nodes_on_several_machines_need_a_secret() {
     let half = problems("peer_tls = { certificate_file = 'c', key_file = 'k' }");
     assert!(half.join("").contains("peer_tls.ca_file: is missing"));
     let example = format!("peer_secret = {:?}", keys::EXAMPLE_SECRET);
-    assert!(problems(&example).join("").contains("everybody knows"));
+    assert!(problems(&example).join("").contains("publicly known"));
 }
 
 #[test]
