@@ -11,6 +11,8 @@ use punctual_base::width::to_u64;
 use punctual_wire::limits::{LOG_CLUSTER_RATE, LOG_TENANT_RATE};
 
 const MICROS: u64 = 1_000_000;
+/// A tenant may store the output of this many microseconds at once, so that a job's whole log fits.
+const BURST: u64 = 4 * MICROS;
 /// How often tenants without debt are forgotten, in microseconds.
 const FORGET_EVERY: u64 = 100_000;
 
@@ -47,8 +49,8 @@ impl Rates {
             self.forget_at = now + FORGET_EVERY;
         }
         let burst = match class {
-            Class::Bulk => MICROS,
-            Class::Small => 2 * MICROS,
+            Class::Bulk => BURST,
+            Class::Small => 2 * BURST,
         };
         let mut debt = *self.tenants.entry(tenant).or_default();
         let own = debt.paid_at.max(now);
@@ -60,7 +62,7 @@ impl Rates {
             .min((now + 2 * burst).saturating_sub(all) * LOG_CLUSTER_RATE.max / MICROS);
         debt.paid_at = own + (taken * MICROS).div_ceil(rate);
         if taken < wanted {
-            debt.waits_until = now + MICROS;
+            debt.waits_until = now + BURST;
         }
         self.tenants.insert(tenant, debt);
         self.cluster = all + (taken * MICROS).div_ceil(LOG_CLUSTER_RATE.max);
@@ -75,12 +77,12 @@ mod tests {
     /// Bytes per second that each of `tenants` flooding tenants stores.
     fn flood(rates: &mut Rates, tenants: u32) -> Vec<u64> {
         let mut taken = vec![0; tenants as usize];
-        for now in (0..=100_000).step_by(100) {
+        for now in (0..=400_000).step_by(100) {
             for (tenant, taken) in (0..).zip(&mut taken) {
                 *taken += rates.take(Millis(now), TenantNo(tenant), 1 << 30, Class::Bulk);
             }
         }
-        taken.into_iter().map(|bytes| bytes / 100).collect()
+        taken.into_iter().map(|bytes| bytes / 400).collect()
     }
 
     fn is_near(bytes: u64, rate: u64) -> bool {
@@ -91,7 +93,7 @@ mod tests {
     fn a_flooding_tenant_gets_its_rate_and_its_small_writes_still_pass() {
         let mut rates = Rates::default();
         assert!(is_near(flood(&mut rates, 1)[0], LOG_TENANT_RATE.max));
-        let mut take = |class| rates.take(Millis(100_000), TenantNo(0), 4_096, class);
+        let mut take = |class| rates.take(Millis(400_000), TenantNo(0), 4_096, class);
         assert_eq!((take(Class::Bulk), take(Class::Small)), (0, 4_096));
     }
 
@@ -106,7 +108,7 @@ mod tests {
             "{taken:?}"
         );
         assert_eq!(
-            rates.take(Millis(100_000), TenantNo(9), 4_096, Class::Small),
+            rates.take(Millis(400_000), TenantNo(9), 4_096, Class::Small),
             4_096
         );
     }

@@ -38,8 +38,9 @@ const CHUNK_COST_MIN: usize = 256;
 const SMALL_BYTES: usize = 4 * 1024;
 /// How long a request waits for its bulk output to be stored.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// What a worker is told to wait when output was left over, in milliseconds.
-const RETRY_AFTER_MS: u64 = 500;
+/// A worker whose output was left over is told to wait one to two times this long, in milliseconds. Most of a flooding
+/// worker's request is parsed for nothing, so it must not come back soon. The spread keeps such workers out of step.
+const RETRY_AFTER_MS: u64 = 1_000;
 
 /// A valid item of a request.
 pub(crate) struct Output {
@@ -267,7 +268,7 @@ impl Api {
             .store_logs(worker, items, Instant::now() + PATIENCE)
             .await?;
         if !cut.is_empty() || stored.len() < owners.len() {
-            answer.retry_after_ms = RETRY_AFTER_MS;
+            answer.retry_after_ms = RETRY_AFTER_MS + self.runtime.random_u64() % RETRY_AFTER_MS;
         }
         for ((index, end), stored) in owners.into_iter().zip(stored) {
             match (answer.results.get_mut(index), stored) {
