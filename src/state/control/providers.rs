@@ -78,7 +78,7 @@ impl Registry<'_> {
                 .filter(|other| other != own)
         {
             return Ok(Some(format!(
-                "its external_name belongs to {other}; choose another"
+                "the manifest's external_name belongs to {other}; choose another"
             )));
         }
         let name = |side: &DesiredState| {
@@ -88,7 +88,7 @@ impl Registry<'_> {
         };
         let why = match before.zip(after) {
             _ if row.as_ref().is_some_and(|row| row.source.is_some()) => {
-                "it is being moved; wait for that, or undo the move"
+                "the job is being moved to another provider; wait for the move to finish, or undo it"
             }
             _ if *own != change.name && !row.as_ref().is_some_and(is_in_sync) => {
                 "only a schedule that is in sync can be renamed; repair it under its old name first"
@@ -98,7 +98,7 @@ impl Registry<'_> {
                     .as_ref()
                     .is_some_and(|row| row.may_have_applied.is_some()) =>
             {
-                "the outcome of a call is unknown; wait for it, or abandon the operation"
+                "the outcome of the last request to the provider is unknown; wait until it is resolved, or run `punctual resource abandon`"
             }
             Some((before, after)) if before.provider != after.provider => {
                 let runs = match row.filter(|_| before.foreign.is_some()) {
@@ -123,7 +123,7 @@ impl Registry<'_> {
                 && after.and_then(name).is_some()
                 && self.status(state, &change.name)?.is_some() =>
             {
-                "this scheduler has a schedule of that name; choose another name, or adopt it here and then move it"
+                "Punctual already runs a schedule with that name; choose another name, or adopt it here and then move it"
             }
             _ => return Ok(None),
         };

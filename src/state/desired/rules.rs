@@ -234,8 +234,9 @@ impl Judge<'_> {
         let (before, after) = self.totals();
         // A collection that is over its quota may still be edited, and shrink.
         if let Some(max) = rules.max_resources.filter(|max| after > before.max(*max)) {
-            let detail =
-                format!("the collection would have {after} such resources; the maximum is {max}");
+            let detail = format!(
+                "the collection would have {after} resources in the policy's scope; the maximum is {max}"
+            );
             self.find(RuleEffect::Deny, "max_resources", None, detail);
         }
         let count = |is: fn(&PlannedChange) -> bool| {
@@ -303,8 +304,8 @@ impl Judge<'_> {
             }
         }
         if !windows.is_empty() && closes.is_none() {
-            let next = opens.map_or("none will open".to_owned(), |at| {
-                format!("the next opens at {}", at.shown())
+            let next = opens.map_or("the policy has no future window".to_owned(), |at| {
+                format!("the next window opens at {}", at.shown())
             });
             self.find(
                 RuleEffect::Wait,
@@ -349,7 +350,9 @@ fn too_often(
             let [found, min] = [found.filter(|found| *found < min)?, min].map(duration::format);
             Some((
                 "min_interval",
-                format!("it fires {found} apart; the minimum is {min}"),
+                format!(
+                    "the schedule has runs that are only {found} apart; the policy's minimum is {min}"
+                ),
             ))
         }
         Err(why) => Some((ENGINE_ERROR, why)),
@@ -364,7 +367,10 @@ pub(crate) fn broken_rules(
 ) -> Vec<Broken> {
     let document = document::of(state);
     if !document["spec"].is_object() {
-        return vec![(ENGINE_ERROR, "its definition cannot be read".to_owned())];
+        return vec![(
+            ENGINE_ERROR,
+            "the resource's definition cannot be read".to_owned(),
+        )];
     }
     let missing = rules
         .require
@@ -383,22 +389,22 @@ pub(crate) fn broken_rules(
         (
             allows(&rules.allowed_providers, Some(&state.provider)),
             "allowed_providers",
-            "its provider is not listed",
+            "the resource's provider is not among those that the policy allows",
         ),
         (
             allows(&rules.allowed_names, Some(&name.name)),
             "allowed_names",
-            "its name matches no allowed pattern",
+            "the resource's name matches no pattern that the policy allows",
         ),
         (
             is_allowed,
             "allowed_commands",
-            "its command or URL matches no allowed pattern",
+            "the job's command or URL matches no pattern that the policy allows",
         ),
         (
             !is_denied,
             "denied_commands",
-            "its command or URL matches a denied pattern",
+            "the job's command or URL matches a pattern that the policy denies",
         ),
     ] {
         if !holds {
