@@ -64,7 +64,7 @@ class Lane {
 
   constructor(path: string, isMinimal: boolean) {
     this.path = path;
-    this.batchPath = `${path}:batch`;
+    this.batchPath = path.replace(/(?=\?)|$/, ":batch");
     this.isMinimal = isMinimal;
   }
 }
