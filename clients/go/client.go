@@ -30,6 +30,7 @@ const (
 var expectedField = map[string]string{
 	"executions": "execution_id", "executions:batch": "items", "schedules": "rule", "schedules:batch": "items",
 	"leases:claim": "leases", "leases:log": "results", "leases:renew": "results", "leases:report": "results",
+	"sso:exchange": "secret",
 }
 
 // RefusedError means that the server rejected the request. Code is stable, and Detail has the cause and the fix.
@@ -55,7 +56,7 @@ type UnavailableError struct {
 
 func (e *UnavailableError) Error() string {
 	if e.lastTry != nil {
-		return fmt.Sprintf("punctual: %v; last try: %v", e.Err, e.lastTry)
+		return fmt.Sprintf("punctual: %v; the last attempt failed with: %v", e.Err, e.lastTry)
 	}
 	return fmt.Sprintf("punctual: %v", e.Err)
 }
@@ -71,6 +72,7 @@ type Client struct {
 	transport     http.RoundTripper
 	nodes         nodes
 	batcher       *batcher
+	login         *jwtLogin
 }
 
 // NewClient checks the configuration and returns a client. It does not connect yet.
@@ -87,6 +89,9 @@ func NewClient(config Config) (*Client, error) {
 	}
 	if c.token, err = findToken(config.Token); err != nil {
 		return nil, err
+	}
+	if path := os.Getenv("PUNCTUAL_JWT_FILE"); path != "" && c.token == "" {
+		c.login = &jwtLogin{client: c, path: path, exchanging: make(chan struct{}, 1)}
 	}
 	if c.transport == nil {
 		if c.transport, err = defaultTransport(c.nodes.servers); err != nil {
@@ -230,6 +235,13 @@ func (c *Client) pause(ctx context.Context, r *request, err error) error {
 
 // try sends the request to one node. The error is an *UnavailableError if another try may succeed.
 func (c *Client) try(ctx context.Context, r *request, within time.Duration) ([]byte, error) {
+	if c.login != nil {
+		return c.login.try(ctx, r, within)
+	}
+	return c.tryWith(ctx, r, within, c.token)
+}
+
+func (c *Client) tryWith(ctx context.Context, r *request, within time.Duration, token string) ([]byte, error) {
 	server := c.nodes.current()
 	limited, cancel := context.WithTimeout(ctx, within+r.wait)
 	defer cancel()
@@ -246,8 +258,8 @@ func (c *Client) try(ctx context.Context, r *request, within time.Duration) ([]b
 	if r.content != nil {
 		sent.Header.Set("Content-Type", "application/json")
 	}
-	if c.token != "" {
-		sent.Header.Set("Authorization", "Bearer "+c.token)
+	if token != "" {
+		sent.Header.Set("Authorization", "Bearer "+token)
 	}
 	// Not an http.Client: following a redirect would turn a POST into a GET, which succeeds and stores nothing.
 	response, err := c.transport.RoundTrip(sent)
@@ -261,7 +273,7 @@ func (c *Client) try(ctx context.Context, r *request, within time.Duration) ([]b
 		if !errors.Is(ctx.Err(), context.Canceled) {
 			c.nodes.failed(server)
 		}
-		return nil, &UnavailableError{Err: fmt.Errorf("%s: %w", server, err)}
+		return nil, &UnavailableError{Err: fmt.Errorf("cannot reach Punctual at %s: %w", server, err)}
 	}
 	if response.StatusCode < 300 && r.isExpected(response.StatusCode, content) {
 		c.nodes.responded(server, response.Header)
@@ -297,7 +309,7 @@ func (c *Client) failure(server string, response *http.Response, content []byte)
 		}
 	}
 	problem.Status = int64(status)
-	failure := &UnavailableError{Err: fmt.Errorf("%s: %d %s", server, status, problem.Detail)}
+	failure := &UnavailableError{Err: fmt.Errorf("%s responded with status %d: %s", server, status, problem.Detail)}
 	switch {
 	case status == 429 || problem.Code == "idempotency_in_progress":
 		failure.isBusy = true

@@ -19,7 +19,8 @@ import (
 type Config struct {
 	// Servers has the URLs of the nodes. Default: PUNCTUAL_SERVER, separated by commas, else http://127.0.0.1:7070.
 	Servers []string
-	// Token is the API token. Default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN.
+	// Token is the API token. Default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN, else one that is obtained
+	// and renewed with PUNCTUAL_JWT_FILE.
 	Token string
 	// Tenant is the tenant of tasks. Default: PUNCTUAL_TENANT, else "default".
 	Tenant string
@@ -52,7 +53,7 @@ func serverURLs(given []string) (urls []string, err error) {
 		urls = append(filter(urls, func(earlier string) bool { return earlier != origin }), origin)
 	}
 	if urls == nil {
-		return nil, fmt.Errorf("punctual: no server given; write http://host:port")
+		return nil, fmt.Errorf("punctual: the list of servers is empty; give at least one URL, such as http://127.0.0.1:7070")
 	}
 	return urls, nil
 }

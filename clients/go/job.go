@@ -178,10 +178,10 @@ func released(reason string, delayMS *int64) api.ReportItem {
 // withoutUserData returns the same outcome for a server that rejected the report.
 func withoutUserData(report api.ReportItem) api.ReportItem {
 	if report.Result != nil {
-		report.Result = resultLeftOut("the server rejected it").Result
+		report.Result = resultLeftOut("the server rejected the result").Result
 	}
 	if report.Error != nil {
-		report.Error = failed("Error", "the error is left out because the server rejected it", "").Error
+		report.Error = failed("Error", "the job failed, but the server rejected its error text; see the worker's log", "").Error
 	}
 	report.Reason = nil
 	return report

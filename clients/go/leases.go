@@ -12,6 +12,9 @@ const (
 	prefetchTime = 50 * time.Millisecond
 	// A prefetched job that has waited this long is released, so that an idle worker can take it.
 	waitMax = 250 * time.Millisecond
+	// The server stores this much output together with a report. It takes up to a second to store more.
+	smallLogBytes      = 4 << 10
+	logBacklogBytesMax = 4 << 20
 )
 
 type leaseKey struct {
@@ -118,6 +121,7 @@ type leases struct {
 
 	held              map[leaseKey]*lease
 	waiting, finished []*lease
+	withLargeLogs     []*lease // finished too, but reported separately, so that no claim or other report waits for them
 	running, prefetch int
 	duration          time.Duration // a moving average of how long jobs take; zero if unknown
 }
@@ -169,7 +173,7 @@ func (s *leases) endStalledPrefetch(now time.Time) {
 	for _, l := range s.waiting {
 		if l.isConfirmed && (!l.canWait || now.Sub(l.readyAt) >= waitMax) {
 			s.duration, s.prefetch = greatest(s.duration, waitMax), 0
-			s.releaseWaiting("prefetched, but no slot was free")
+			s.releaseWaiting("the job was prefetched, but no worker slot became free")
 			return
 		}
 	}
@@ -188,13 +192,24 @@ func (s *leases) queueReport(l *lease, report api.ReportItem) {
 		return
 	}
 	report.ExecutionID, report.Attempt, report.FencingToken = l.executionID, l.attempt, l.fencingToken
-	l.report, s.finished = report, append(s.finished, l)
+	if l.report = report; l.job.output.size() > smallLogBytes {
+		backlog := 0
+		for _, other := range s.withLargeLogs {
+			backlog += other.job.output.size()
+		}
+		if backlog < logBacklogBytesMax {
+			s.withLargeLogs = append(s.withLargeLogs, l)
+			return
+		}
+		l.job.output.keepLast(smallLogBytes)
+	}
+	s.finished = append(s.finished, l)
 }
 
 // takeReports takes the leases for one request.
-func (s *leases) takeReports() (taken []*lease) {
-	for size := 0; len(s.finished) > 0 && len(taken) < itemsMax && size < bytesMax; s.finished = s.finished[1:] {
-		l := s.finished[0]
+func takeReports(from *[]*lease) (taken []*lease) {
+	for size := 0; len(*from) > 0 && len(taken) < itemsMax && size < bytesMax; *from = (*from)[1:] {
+		l := (*from)[0]
 		l.isSent, taken = true, append(taken, l)
 		if size += len(l.report.Result) + l.job.output.requestBytes(); l.report.Error != nil {
 			size += messageBytesMax + len(l.report.Error.Details)

@@ -58,6 +58,38 @@ func TestAServerThatRejectsLogsStillGetsTheResult(t *testing.T) {
 	equal(t, rejected.Load(), true)
 }
 
+func TestASlowUploadOfALargeLogHoldsUpNoOtherJob(t *testing.T) {
+	stored := make(chan struct{})
+	client := connect(transport(func(r *http.Request) (*http.Response, error) {
+		if len(bodyOf(r)) > 2*smallLogBytes {
+			<-stored
+		}
+		return forward(r)
+	}))
+	task, worker := newTask[int, int](), NewWorker(client, WorkerConfig{Logger: quiet})
+	task.Register(worker, func(_ context.Context, job *Job, size int) (int, error) {
+		return job.Write(bytes.Repeat([]byte("x"), size))
+	})
+	large, small := must(task.Enqueue(ctx, client, 20_000)), must(task.Enqueue(ctx, client, 10))
+	start(t, worker)
+	func() {
+		defer close(stored)
+		until(t, func() bool { return must(small.Execution(ctx)).FinishedAt != nil })
+	}()
+	must(large.Result(ctx))
+	equal(t, len(logOf(client, large.ID)), 20_000)
+}
+
+func TestTheBacklogOfLargeLogsIsLimited(t *testing.T) {
+	var held leases
+	for i := 0; i < 5; i++ {
+		job := &Job{}
+		must(job.Write(make([]byte, outputBytesMax)))
+		held.queueReport(&lease{job: job}, api.ReportItem{})
+	}
+	equal(t, []int{len(held.withLargeLogs), held.finished[0].job.output.size()}, []int{4, smallLogBytes})
+}
+
 func TestAFullBufferKeepsTheHeadAndTheTail(t *testing.T) {
 	job, data := &Job{}, bytes.Repeat([]byte("0123456789abc"), 250_000)
 	for at := 0; at < len(data); at += 70_001 {

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	if _, err := exec.LookPath(os.Getenv("PUNCTUAL_BIN")); err != nil {
 		log.Fatalf("set PUNCTUAL_BIN, or run clients/go/check: %v", err)
 	}
-	for _, name := range []string{"SERVER", "TOKEN", "TOKEN_FILE", "CA_FILE", "TENANT"} {
+	for _, name := range []string{"SERVER", "TOKEN", "TOKEN_FILE", "JWT_FILE", "CA_FILE", "TENANT"} {
 		os.Unsetenv("PUNCTUAL_" + name)
 	}
 	directory, address := must(os.MkdirTemp("", "punctual-go")), freeAddress()

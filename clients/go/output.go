@@ -52,6 +52,15 @@ func (o *output) forget(offset int64) {
 	})
 }
 
+// size is the number of unsent bytes.
+func (o *output) size() (size int) {
+	o.each(func(_ int64, part *bytes.Buffer) { size += part.Len() })
+	return size
+}
+
+// keepLast drops all but the last bytes. The output must be closed.
+func (o *output) keepLast(size int64) { o.forget(o.end - size) }
+
 // items returns the first bytes, up to the limit, as log items of a request.
 func (o *output) items(key leaseKey, limit int) (items []api.LogItem) {
 	o.each(func(start int64, part *bytes.Buffer) {

@@ -12,8 +12,8 @@ import (
 )
 
 // session is one Worker.Run. Its loop alone changes the state. Requests and handlers run in other goroutines and send
-// their outcome to the loop as a function. At most one claim, one report, one renewal and one log request
-// are in flight.
+// their outcome to the loop as a function. At most one claim, one report, one report with large logs, one
+// renewal and one log request are in flight.
 type session struct {
 	WorkerConfig
 	leases
@@ -27,6 +27,7 @@ type session struct {
 	cancelClaim                               context.CancelFunc // not nil while a claim is in flight
 	cancelAppend                              context.CancelFunc // not nil while a log request is in flight
 	isPolling, isReporting, isRenewing        bool
+	isReportingLargeLogs                      bool
 	isDraining, isAnnouncing                  bool
 	claimAt, reportAt, timersAt, stopJobsAt   time.Time
 	logsAt                                    time.Time // zero while no job runs
@@ -47,7 +48,7 @@ func (s *session) run(shutdown <-chan struct{}) error {
 		isDrained := s.isDraining && len(s.held) == 0
 		if isDrained && s.cancelAppend != nil {
 			s.cancelAppend() // the reports have carried that output
-		} else if isDrained && s.cancelClaim == nil && !s.isAnnouncing && !s.isReporting && !s.isRenewing {
+		} else if isDrained && s.cancelClaim == nil && !s.isAnnouncing && !s.isReporting && !s.isReportingLargeLogs && !s.isRenewing {
 			s.notify(http.MethodDelete, "")
 			return s.failure
 		}
@@ -98,7 +99,10 @@ func (s *session) step(now time.Time) {
 	}
 	claimWillCarry := mayClaim && !s.isPolling && (s.cancelClaim != nil || len(s.waiting) > 0)
 	if len(s.finished) > 0 && !s.isReporting && !claimWillCarry && !now.Before(s.reportAt) {
-		s.report(s.takeReports())
+		s.report(takeReports(&s.finished), &s.isReporting)
+	}
+	if len(s.withLargeLogs) > 0 && !s.isReportingLargeLogs {
+		s.report(takeReports(&s.withLargeLogs), &s.isReportingLargeLogs)
 	}
 	if areTimersDue && !s.isRenewing {
 		if due := s.dueRenewals(now); due != nil {
@@ -162,7 +166,7 @@ func (s *session) post(ctx context.Context, action string, within time.Duration,
 func (s *session) claim(now time.Time) {
 	var carried []*lease
 	if !now.Before(s.reportAt) {
-		carried = s.takeReports()
+		carried = takeReports(&s.finished)
 	}
 	body := s.claimBody
 	body.RequestID, body.Max, body.Reports = api.Ptr(s.requestID), api.Ptr(int64(s.wanted())), reportsOf(carried)
@@ -194,7 +198,7 @@ func (s *session) claimed(sent time.Time, carried []*lease, response api.ClaimRe
 	case isUnavailable(err):
 		// The request id stays: if the claim arrived, the server returns the same leases.
 		if s.claimAt = now.Add(s.claimBackoff.next(retryAfter(err))); !s.isDraining {
-			s.Logger.Printf("%v; the worker will claim again", err)
+			s.Logger.Printf("%v; cannot claim jobs, trying again", err)
 		}
 		s.retryReports(carried, s.claimAt)
 	case err != nil:
@@ -202,6 +206,9 @@ func (s *session) claimed(sent time.Time, carried []*lease, response api.ClaimRe
 		s.drain()
 	default:
 		s.claimBackoff, s.requestID, s.timersAt = 0, randomID(), now
+		if queues := s.claimBody.Queues; len(s.Queues) == 0 {
+			s.claimBody.Queues = append(append([]string{}, queues[1:]...), queues[0])
+		}
 		if carried == nil {
 			s.claimAt = now.Add(milliseconds(response.PollAfterMS))
 		}
@@ -222,11 +229,11 @@ func reportsOf(taken []*lease) (reports []api.ReportItem) {
 	return reports
 }
 
-func (s *session) report(taken []*lease) {
-	s.isReporting = true
+func (s *session) report(taken []*lease, isInFlight *bool) {
+	*isInFlight = true
 	go func() {
 		s.sendReports(taken, reportsOf(taken))
-		s.events <- func() { s.isReporting = false }
+		s.events <- func() { *isInFlight = false }
 	}()
 }
 
@@ -245,7 +252,7 @@ func (s *session) sendReports(taken []*lease, reports []api.ReportItem) {
 		err = s.post(s.base, "report", tryTimeMax, body, &response)
 	}
 	if isBadContent(err) {
-		s.Logger.Printf("%v; reporting %s without its result or error", err, taken[0].executionID)
+		s.Logger.Printf("%v; sending the outcome of job %s again without its result or error", err, taken[0].executionID)
 		reports = []api.ReportItem{withoutUserData(reports[0])}
 		err = s.post(s.base, "report", tryTimeMax, api.ReportLeases{WorkerID: s.ID, Leases: reports}, &response)
 	}
@@ -256,10 +263,10 @@ func (s *session) sendReports(taken []*lease, reports []api.ReportItem) {
 			s.reportBackoff = 0
 			s.acknowledge(taken, response.Results, response.Drain)
 		case errors.As(err, &refused) && refused.Status/100 == 4:
-			s.Logger.Printf("%v; %d reports were rejected, and their jobs will run again", err, len(taken))
+			s.Logger.Printf("%v; the server rejected the outcomes of %d jobs, so they may run again", err, len(taken))
 			s.acknowledge(taken, nil, false)
 		default:
-			s.Logger.Printf("%v; the worker will report again", err)
+			s.Logger.Printf("%v; cannot report finished jobs, trying again", err)
 			s.retryReports(taken, time.Now().Add(s.reportBackoff.next(retryAfter(err))))
 		}
 	}
@@ -271,7 +278,7 @@ func (s *session) retryReports(taken []*lease, at time.Time) {
 		if at.Before(l.deadline.Add(time.Minute)) {
 			l.isSent, s.finished, s.reportAt, s.timersAt = false, append(s.finished, l), at, time.Now()
 		} else {
-			s.Logger.Printf("punctual: giving up on the report of %s; the job will run again", l.executionID)
+			s.Logger.Printf("punctual: the outcome of job %s could not be sent to the server, so the job may run again", l.executionID)
 			delete(s.held, l.leaseKey)
 		}
 	}
@@ -280,7 +287,8 @@ func (s *session) retryReports(taken []*lease, at time.Time) {
 func (s *session) acknowledge(taken []*lease, results []api.ReportResult, mustDrain bool) {
 	for _, result := range results {
 		if result.Status != api.ReportStatusOk {
-			s.Logger.Printf("punctual: the report of %s came too late: %s", result.ExecutionID, deref(result.Reason))
+			s.Logger.Printf("punctual: the outcome of job %s was not recorded because its lease had already ended (%s)",
+				result.ExecutionID, deref(result.Reason))
 		}
 	}
 	for _, l := range taken {
@@ -332,7 +340,7 @@ func (s *session) sendRenewals(due []*lease, within time.Duration) {
 	s.events <- func() {
 		now := time.Now()
 		if s.timersAt = now; err != nil {
-			s.Logger.Printf("%v; %d leases could not be renewed", err, len(due))
+			s.Logger.Printf("%v; cannot renew the leases of %d jobs, trying again", err, len(due))
 			pause := s.renewBackoff.next(retryAfter(err))
 			for _, l := range due {
 				l.renewAt = now.Add(least(pause, l.length/6))

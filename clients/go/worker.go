@@ -19,7 +19,7 @@ type Logger interface {
 
 // WorkerConfig configures a [Worker].
 type WorkerConfig struct {
-	// Queues to serve. Default: the queues of the registered tasks, else "default".
+	// Queues to take jobs from, in order of preference. Default: the queues of the registered tasks in rotation, else "default".
 	Queues []string
 	// Slots is the number of jobs that run at a time. Default: 1.
 	Slots int

@@ -192,3 +192,20 @@ func TestRunReturnsWhenTheServerRejectsItsClaims(t *testing.T) {
 	worker.Register("", func(context.Context, *Job) (any, error) { return nil, nil })
 	equal(t, codeOf(worker.Run(ctx)) != "", true)
 }
+
+func TestABusyQueueDoesNotStarveTheQueuesOfOtherTasks(t *testing.T) {
+	client, prefix, order := connect(nil), "queue-"+randomID(), make(chan string, 6)
+	worker := NewWorker(client, WorkerConfig{Prefetch: -1, Logger: quiet})
+	for name, count := range map[string]int{"busy": 5, "other": 1} {
+		task := NewTask[int, int](name, Options{Queue: prefix + name})
+		task.Register(worker, func(_ context.Context, job *Job, _ int) (int, error) {
+			order <- job.Kind
+			return 0, nil
+		})
+		for i := 0; i < count; i++ {
+			must(task.Enqueue(ctx, client, i))
+		}
+	}
+	start(t, worker)
+	contains(t, <-order+<-order+<-order, "other")
+}

@@ -13,7 +13,7 @@ from uuid import UUID
 
 import pydantic
 import pytest
-from conftest import PATIENCE, serving
+from conftest import PATIENCE, serving, until
 
 import punctual
 from punctual import testing
@@ -141,6 +141,7 @@ def test_options_reach_the_server(app, queue):
     assert (stored["retry"]["max_attempts"], stored["retry"]["initial_backoff"]) == (5, "7s")
     assert (stored["timeouts"]["attempt"], stored["labels"]) == ("2m", {"team": "a", "customer": "42"})
     assert work.options(unique_key=queue).enqueue(2).id == first.id
+    assert work.options(retry={"max_attempts": 2}).prepare(2).body["retry"] == {"initial_backoff": "7s", "max_attempts": 2}
     assert work.options(after=[first]).enqueue(3).execution()["after"] == [first.id]
     later = work.options(delay=timedelta(days=3_000)).enqueue(4)
     assert later.execution()["state"] == "waiting"
@@ -149,6 +150,16 @@ def test_options_reach_the_server(app, queue):
     later.cancel()
     with pytest.raises(punctual.TaskFailed, match="cancelled"):
         work.handle(later.id).result()
+
+
+def test_a_busy_queue_does_not_starve_the_apps_other_queues(app, queue):
+    order = []
+    busy = app.task(name="busy")(lambda: order.append("busy"))
+    other = app.task(name="other", queue=f"{queue}-other")(lambda: order.append("other"))
+    app.enqueue_many([*(busy.prepare() for _ in range(5)), other.prepare()])
+    with serving(app.worker(slots=1, prefetch=0)):
+        until(lambda: len(order) == 6)
+    assert order.index("other") < 3
 
 
 def test_handles_give_results_and_failures(app):

@@ -75,6 +75,19 @@ def test_bad_settings_name_their_source(monkeypatch, tmp_path):
         punctual.Client()
 
 
+@pytest.mark.parametrize("content", [None, "not a certificate"])
+def test_a_bad_ca_file_is_named(monkeypatch, tmp_path, content):
+    monkeypatch.setenv("PUNCTUAL_CA_FILE", str(tmp_path / "ca"))
+    if content:
+        (tmp_path / "ca").write_text(content)
+    with pytest.raises(OSError, match="PUNCTUAL_CA_FILE"):
+        punctual.Client("https://127.0.0.1:1")
+
+
+def test_an_apps_async_client_follows_the_leader_only_if_its_client_does():
+    assert not punctual.App(client=punctual.Client(follow_leader=False)).async_client._nodes._probes
+
+
 def test_the_tenant_comes_from_the_environment(monkeypatch):
     monkeypatch.setenv("PUNCTUAL_TENANT", "billing")
     assert (punctual.App().tenant, punctual.App(tenant="ops").tenant) == ("billing", "ops")

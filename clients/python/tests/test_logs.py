@@ -78,6 +78,37 @@ def test_a_server_that_rejects_logs_still_gets_the_result(mock, accepts_logs):
     assert any("logs" in (request.body or {}) for request in server.requests) == accepts_logs
 
 
+def test_a_slow_upload_of_large_logs_holds_up_no_other_job(mock):
+    sizes = [1 << 20] * 8 + [10]
+    fields = {"lease_ms": 600_000, "expires_in_ms": 600_000}
+    leases = [testing.make_job(size, execution_id=str(number), **fields).lease for number, size in enumerate(sizes)]
+    stored, logged = threading.Event(), {}
+
+    def reply(request):
+        body = request.body or {}
+        if request.path.endswith(":log"):
+            return 503, problem(503, "no_leader")
+        sent = [(item["execution_id"], len(base64.b64decode(item["data"]))) for item in body.get("logs", ())]
+        if any(size > 4_096 for _, size in sent):
+            stored.wait(PATIENCE)
+        for name, size in sent:
+            logged[name] = logged.get(name, 0) + size
+        granted = [leases.pop(0)] if leases and request.path.endswith(":claim") else []
+        fields = {"results": [], "drain": False, "server_time": None, "poll_after_ms": 20}
+        return 200, {"leases": granted, "accepts_logs": True, **fields}
+
+    worker = punctual.Worker("q", punctual.Client(mock(reply).url), prefetch=0)
+    worker.job()(lambda job: job.log("x" * (job.payload - 1)))
+    with serving(worker):
+        try:
+            until(lambda: "8" in logged)
+            assert "0" not in logged
+        finally:
+            stored.set()
+    # The backlog of logs is limited, so a later job kept only the end of its log.
+    assert (logged["0"], logged["7"], logged["8"]) == (1 << 20, 4_096, 10)
+
+
 def test_a_full_buffer_keeps_the_head_and_the_tail():
     output, data = Output(), bytes(range(251)) * 12_000
     for at in range(0, len(data), 70_001):

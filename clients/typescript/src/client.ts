@@ -3,10 +3,11 @@ import { randomBytes } from "node:crypto";
 
 import { Batcher } from "./batching.js";
 import { Calls, type CallParts, type Execution, type SubmitExecution } from "./calls.js";
-import { Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
 import { notPunctual } from "./errors.js";
 import { encode, isObject } from "./json.js";
 import type { ClientOptions } from "./settings.js";
+import { connectionFor } from "./sso.js";
 
 const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions$/;
 /** Other keys could be read differently in a header and in a JSON body. */
@@ -38,7 +39,7 @@ export class Client extends Calls {
 
   constructor(options: ClientOptions = {}) {
     super();
-    this.#connection = new Connection(options);
+    this.#connection = connectionFor(options);
     this.servers = this.#connection.servers;
     this.#timeout = options.timeout ?? 30_000;
     this.#batcher = new Batcher(
@@ -114,7 +115,7 @@ export class Client extends Calls {
       once: onceWithin !== undefined,
     };
     const value = await this.#connection.send({ method, target, headers, body, signal: parts.signal }, timing);
-    const field = method === "POST" ? requiredField(path) : undefined;
+    const field = requiredField(method, path);
     if (field && !(isObject(value) && field in value)) {
       throw notPunctual(
         200,
@@ -130,7 +131,10 @@ function isSubmissionPath(path: string): boolean {
 }
 
 /** For requests that would lose work if another service's JSON counted as success: a field that the response always has. */
-function requiredField(path: string): string | undefined {
+function requiredField(method: string, path: string): string | undefined {
+  if (method === "PUT" && /\/schedules\/[^/]+$/.test(path)) return "rule";
+  if (method !== "POST") return undefined;
+  if (path.endsWith("/schedules")) return "rule";
   if (SUBMISSION_PATH.test(path)) return "execution_id";
   if (path.endsWith(":batch")) return "items";
   if (path.endsWith("/leases:claim")) return "leases";

@@ -38,17 +38,12 @@ export class Unavailable extends PunctualError {
 
 /** The error for a response that a Punctual server would not send, such as a proxy's redirect or login page. */
 export function notPunctual(status: number, detail: string): Refused {
-  const title = "The response is not from a Punctual server.";
-  return new Refused(status, {
-    code: "not_punctual",
-    status,
-    title,
-    detail,
-    retryable: false,
-    errors: [],
-    request_id: "",
-    type: "",
-  });
+  return refusal(status, "not_punctual", detail, "The response is not from a Punctual server.");
+}
+
+/** A rejection that the library makes itself, in the form that the server uses. */
+export function refusal(status: number, code: string, detail: string, title = detail): Refused {
+  return new Refused(status, { code, status, title, detail, retryable: false, errors: [], request_id: "", type: "" });
 }
 
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504, 507];
@@ -62,7 +57,8 @@ export function errorOf(source: string, status: number, problem: Problem, retryA
   const delay = retryAfter === undefined || BRIEF_CODES.includes(problem.code) ? NaN : delayOf(retryAfter);
   // 429 and 409 come from the leader, so another node would only forward them.
   const elsewhere = status !== 429 && status !== 409;
-  return new Unavailable(`${source}: ${status} ${problem.detail}`, delay > 0 ? delay : undefined, elsewhere);
+  const message = `${source} responded with status ${status}: ${problem.detail}`;
+  return new Unavailable(message, delay > 0 ? delay : undefined, elsewhere);
 }
 
 function delayOf(retryAfter: string): number {

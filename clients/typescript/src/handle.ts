@@ -27,6 +27,11 @@ export class ResultTimeout extends PunctualError {
   override name = "ResultTimeout";
 }
 
+/** The job succeeded, but its result was too large or had no JSON form, so it was not stored. */
+export class ResultUnavailable extends PunctualError {
+  override name = "ResultUnavailable";
+}
+
 export class JobHandle<Result = unknown> {
   /** The execution id. `task.handle(id)` turns it back into a handle. */
   readonly id: string;
@@ -44,14 +49,14 @@ export class JobHandle<Result = unknown> {
     return this.#client.getExecution(this.#tenant, this.id);
   }
 
-  /** Waits until the job has finished and returns its result. Throws `JobFailed`, or `ResultTimeout` after `timeout` ms. */
+  /** Waits for the job's result. Throws `JobFailed`, `ResultUnavailable`, or `ResultTimeout` after `timeout` ms. */
   async result({ timeout = Infinity, signal }: { timeout?: number; signal?: AbortSignal } = {}): Promise<Result> {
     const path = `/v1/tenants/${encodeURIComponent(this.#tenant)}/executions/${encodeURIComponent(this.id)}`;
     const deadline = performance.now() + timeout;
     for (;;) {
       const wait_ms = Math.ceil(Math.min(Math.max(deadline - performance.now(), 0), POLL_MS));
       const execution = await this.#client.call<Execution>("GET", path, { query: { wait_ms }, signal });
-      if (execution.state === "succeeded") return execution.result as Result;
+      if (execution.state === "succeeded") return resultOf(execution) as Result;
       // Unlike a list of final states, this also holds for a state that a later server adds.
       if (execution.finished_at) throw new JobFailed(execution);
       if (performance.now() >= deadline)
@@ -63,4 +68,10 @@ export class JobHandle<Result = unknown> {
   cancel(reason?: string): Promise<CancelResult> {
     return this.#client.cancelExecution(this.#tenant, this.id, { reason });
   }
+}
+
+function resultOf({ kind, execution_id, result }: Execution): unknown {
+  if (result?.result_left_out !== true) return result;
+  const reason = result.reason ?? `it has ${result.bytes} bytes, and the limit is ${result.max}`;
+  throw new ResultUnavailable(`${kind} ${execution_id} succeeded, but its result was not stored: ${reason}`);
 }

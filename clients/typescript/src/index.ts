@@ -4,7 +4,7 @@ export * from "./calls.js";
 export { Client, pages, type RequestParts } from "./client.js";
 export { captureConsole, type ConsoleCapture } from "./console.js";
 export { PunctualError, Refused, Unavailable } from "./errors.js";
-export { JobFailed, JobHandle, ResultTimeout } from "./handle.js";
+export { JobFailed, JobHandle, ResultTimeout, ResultUnavailable } from "./handle.js";
 export { GiveBack, NotRetryable, RetryIn, Stopped } from "./job.js";
 export type { Handler, Job, RunningHandler, RunningJob } from "./job.js";
 export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions } from "./options.js";

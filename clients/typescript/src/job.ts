@@ -19,7 +19,7 @@ export class NotRetryable extends Error {
 export class RetryIn extends Error {
   override name = "RetryIn";
   readonly ms: number;
-  constructor(ms: number, message = `to be tried again in ${ms} ms`) {
+  constructor(ms: number, message = `the job asked to be retried in ${ms} ms`) {
     super(message);
     this.ms = ms;
   }

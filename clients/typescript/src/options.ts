@@ -22,7 +22,7 @@ export interface JobOptions {
   concurrencyKey?: string;
   /** Names and values to find the job by. Those given to `enqueue` are added to the task's. */
   labels?: Record<string, string>;
-  /** Labels that a worker must have to get the job. */
+  /** Labels that a worker must have to get the job. Those given to `enqueue` are added to the task's. */
   requires?: Record<string, string>;
 }
 
@@ -76,8 +76,10 @@ function instantOf(runAt: Date | string | undefined): string | undefined {
 export function withDefaults(defaults: JobOptions, options: EnqueueOptions): EnqueueOptions {
   const merged: Record<string, unknown> = { ...defaults };
   for (const [name, value] of Object.entries(options)) if (value !== undefined) merged[name] = value;
-  if (defaults.labels && options.labels) merged["labels"] = { ...defaults.labels, ...options.labels };
-  if (defaults.retry && options.retry) merged["retry"] = { ...defaults.retry, ...options.retry };
+  for (const name of ["labels", "requires", "retry"] as const)
+    if (defaults[name] && options[name]) merged[name] = { ...defaults[name], ...options[name] };
+  merged["maxAttempts"] = options.maxAttempts ?? options.retry?.max_attempts ?? defaults.maxAttempts;
+  merged["backoff"] = options.backoff ?? options.retry?.initial_backoff ?? defaults.backoff;
   return merged;
 }
 
@@ -99,8 +101,9 @@ export function submissionOf(kind: string, payload: unknown, options: EnqueueOpt
     retry: retryOf(options),
     timeouts: options.timeout === undefined ? undefined : { attempt: spanOf("timeout", options.timeout) },
     concurrency_key: options.concurrencyKey,
-    labels: options.labels,
-    requires: options.requires,
+    // Copied, because middleware may change them.
+    labels: options.labels && { ...options.labels },
+    requires: options.requires && { ...options.requires },
     delay: spanOf("delay", options.delay),
     due_at: instantOf(options.runAt),
     unique:

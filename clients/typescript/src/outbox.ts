@@ -10,6 +10,8 @@ const REPORT_BYTES_MAX = 4 << 20;
 const REQUESTS_MAX = 2;
 /** How long a report is retried after its lease has ended. The server accepts the repeat of a report that it already has. */
 const KEPT_MS = 60_000;
+/** The server stores this much output together with a report. It takes up to a second to store more. */
+const SMALL_LOG_BYTES = 4 << 10;
 const INVALID_STATUSES = [400, 413, 422];
 
 export class Outbox {
@@ -19,6 +21,9 @@ export class Outbox {
   readonly #backoff = new Backoff();
   #queue: Held[] = [];
   #requests = 0;
+  /** Reports with a large log. They get requests of their own, so that no claim or other report waits for them. */
+  #withLargeLogs: Held[] = [];
+  #isSendingLargeLogs = false;
 
   constructor(session: Session) {
     this.#session = session;
@@ -33,7 +38,24 @@ export class Outbox {
     held.state = "reporting";
     held.report = report;
     held.reportBytes = bytes + (held.output?.requestBytes ?? 0);
-    this.#queue.push(held);
+    if (held.output && held.output.length > SMALL_LOG_BYTES) this.#addWithLargeLog(held, bytes);
+    else this.#queue.push(held);
+  }
+
+  /** The backlog is one request. A log that does not fit into it is cut to its end. */
+  #addWithLargeLog(held: Held, bytes: number): void {
+    if (this.#withLargeLogs.reduce((sum, other) => sum + other.reportBytes, held.reportBytes) > REPORT_BYTES_MAX) {
+      held.output!.keepLast(SMALL_LOG_BYTES);
+      return this.add(held, held.report!, bytes);
+    }
+    this.#withLargeLogs.push(held);
+    if (!this.#isSendingLargeLogs) this.#sendLargeLogs().catch(this.#session.crash);
+  }
+
+  async #sendLargeLogs(): Promise<void> {
+    this.#isSendingLargeLogs = true;
+    while (this.#withLargeLogs.length > 0) await this.#post(this.#withLargeLogs.splice(0));
+    this.#isSendingLargeLogs = false;
   }
 
   /** The caller must pass the result to `delivered` or `failed`. */
@@ -56,11 +78,13 @@ export class Outbox {
 
   /** Sends the queued reports without a claim. */
   send(): void {
-    while (this.#queue.length > 0 && this.#requests < REQUESTS_MAX) this.#post(this.#take()).catch(this.#session.crash);
+    while (this.#queue.length > 0 && this.#requests < REQUESTS_MAX) {
+      this.#requests += 1;
+      this.#post(this.#take(), () => (this.#requests -= 1)).catch(this.#session.crash);
+    }
   }
 
-  async #post(reported: Held[]): Promise<void> {
-    this.#requests += 1;
+  async #post(reported: Held[], onEnd?: () => void): Promise<void> {
     try {
       const body = { worker_id: this.#session.id, leases: reported.map((held) => held.report), logs: logsOf(reported) };
       const response = await this.#session.post("/v1/leases:report", body, 10_000);
@@ -70,7 +94,7 @@ export class Outbox {
       if (!(error instanceof Unavailable || error instanceof Refused)) throw error;
       this.failed("report", reported, error);
     } finally {
-      this.#requests -= 1;
+      onEnd?.();
       this.#session.changed();
     }
   }
@@ -81,7 +105,9 @@ export class Outbox {
       this.#session.held.delete(held);
       const result = results[i];
       if (result?.status !== "ok")
-        this.#session.log.warn(`the report of ${held.reference.execution_id} came too late: ${result?.reason}`);
+        this.#session.log.warn(
+          `the outcome of job ${held.reference.execution_id} was not recorded because its lease had already ended (${result?.reason})`,
+        );
     });
   }
 
@@ -97,7 +123,8 @@ export class Outbox {
     } else {
       const pause = this.#backoff.next(error instanceof Unavailable ? error.retryAfter : undefined);
       this.retryAt = Math.max(this.retryAt, now + pause);
-      this.#session.log.warn(`${request} failed; trying again in ${Math.round(pause)} ms: ${error.message}`);
+      const action = request === "claim" ? "claim jobs" : "report finished jobs";
+      this.#session.log.warn(`cannot ${action}; trying again in ${Math.round(pause)} ms: ${error.message}`);
     }
     this.#queue = again
       .concat(this.#queue)
@@ -114,7 +141,7 @@ export class Outbox {
     }
     if (result === undefined && details === undefined && reason === undefined) return this.#giveUp(held, error);
     this.#session.log.warn(
-      `the report of ${held.reference.execution_id} is sent again without its result or error: ${error}`,
+      `the server rejected the outcome of job ${held.reference.execution_id}; sending it again without its result or error: ${error}`,
     );
     held.report = { ...held.reference, action, retryable };
     return true;
@@ -123,7 +150,7 @@ export class Outbox {
   #giveUp(held: Held, error: Error): false {
     this.#session.held.delete(held);
     this.#session.log.error(
-      `the report of ${held.reference.execution_id} could not be delivered, so the job may run again: ${error}`,
+      `the outcome of job ${held.reference.execution_id} could not be sent to the server, so the job may run again: ${error}`,
     );
     return false;
   }

@@ -69,6 +69,10 @@ export class Output {
     this.#tail.drop(this.length - BYTES_MAX);
   }
 
+  keepLast(size: number): void {
+    this.forget(this.#end - size);
+  }
+
   /** Drops the bytes below `offset`, or all of them. */
   forget(offset = Infinity): void {
     for (const [start, part] of this.#parts()) part.drop(offset - start);

@@ -88,7 +88,8 @@ export class Schedules {
       let pause = Math.min(Math.max(this.#rolloutWindow, 1_000), RECHECK_MS);
       try {
         for (const [id, outcome] of Object.entries(await this.sync(mode))) {
-          if (outcome === "updated" || outcome === "deferred") log.info(`schedule ${id}: ${outcome}`);
+          if (outcome === "updated") log.info(`schedule ${id}: updated`);
+          if (outcome === "deferred") log.info(`schedule ${id}: not updated, because a newer deploy changed it recently`);
         }
         mode = "recheck";
       } catch (error) {

@@ -78,7 +78,7 @@ export class Renewals {
     } catch (error) {
       if (!(error instanceof PunctualError)) throw error;
       const pause = this.#backoff.next(error instanceof Unavailable ? error.retryAfter : undefined);
-      this.#session.log.warn(`${due.length} leases could not be renewed: ${error.message}`);
+      this.#session.log.warn(`cannot renew the leases of ${due.length} jobs; trying again: ${error.message}`);
       for (const held of due) {
         held.renewAt = performance.now() + Math.min(pause, held.length / 6);
         // Progress is the only part of a renewal that a job controls.

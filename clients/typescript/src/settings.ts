@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 export interface ClientOptions {
   /** One URL or several, as an array or separated by commas. Default: PUNCTUAL_SERVER, then http://127.0.0.1:7070. */
   server?: string | string[];
-  /** API token. Default: the content of the file PUNCTUAL_TOKEN_FILE, then PUNCTUAL_TOKEN. */
+  /** API token. Default: the content of the file PUNCTUAL_TOKEN_FILE, then PUNCTUAL_TOKEN, then one obtained with PUNCTUAL_JWT_FILE. */
   token?: string;
   /** A file that contains the API token. */
   tokenFile?: string;
@@ -25,7 +25,8 @@ export interface ClientOptions {
 export function serversOf(options: ClientOptions): string[] {
   const server = options.server ?? (process.env["PUNCTUAL_SERVER"] || "http://127.0.0.1:7070");
   const urls = (typeof server === "string" ? server.split(",") : server).map((url) => url.trim()).filter(Boolean);
-  if (urls.length === 0) throw new TypeError("no server given; write http://host:port");
+  if (urls.length === 0)
+    throw new TypeError("the list of servers is empty; give at least one URL, such as http://127.0.0.1:7070");
   return urls.map(originOf);
 }
 
@@ -40,9 +41,12 @@ export function originOf(text: string): string {
 export function tokenOf(options: ClientOptions): string | undefined {
   if (options.token !== undefined) return options.token.trim();
   const file = options.tokenFile ?? process.env["PUNCTUAL_TOKEN_FILE"];
-  if (!file) return process.env["PUNCTUAL_TOKEN"]?.trim();
-  const token = readText("token file", file).trim();
-  if (!/^[!-~]+$/.test(token)) throw new TypeError(`the token file ${file} must contain one token and nothing else`);
+  return file ? readToken("token file", file) : process.env["PUNCTUAL_TOKEN"]?.trim();
+}
+
+export function readToken(what: string, file: string): string {
+  const token = readText(what, file).trim();
+  if (!/^[!-~]+$/.test(token)) throw new TypeError(`the ${what} ${file} must contain one token and nothing else`);
   return token;
 }
 

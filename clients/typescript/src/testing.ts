@@ -2,7 +2,7 @@
 import type { App } from "./app.js";
 import type { CancelResult, Execution, ExecutionState, SubmitExecution } from "./calls.js";
 import { Client, type RequestParts } from "./client.js";
-import { PunctualError, Refused } from "./errors.js";
+import { PunctualError, refusal } from "./errors.js";
 import { checkedProgress, storedError, storedResult } from "./job.js";
 import { decode, encode } from "./json.js";
 import { lineOf } from "./output.js";
@@ -56,6 +56,11 @@ export interface RecordedJob<Args = unknown> {
   logged?: string;
 }
 
+export interface FakeOptions {
+  /** Runs each job when it is enqueued. `enqueue` then throws the job's error. */
+  inline?: boolean;
+}
+
 /**
  * A client that stores submissions in memory. It also gets and cancels them, and honours unique and idempotency keys by
  * returning the existing job. It does not apply the server's other validation, and any other request throws.
@@ -65,12 +70,14 @@ export class FakeClient extends Client {
   readonly jobs: RecordedJob[] = [];
   readonly #app: App | undefined;
   readonly #runs = new WeakMap<RecordedJob, Promise<void>>();
+  readonly #isInline: boolean;
   #count = 0;
 
   /** With an app, the client can run the recorded jobs. */
-  constructor(app?: App) {
+  constructor(app?: App, { inline = false }: FakeOptions = {}) {
     super({ server: "http://fake.invalid", token: "" });
     this.#app = app;
+    this.#isInline = inline;
   }
 
   /** The recorded jobs of one task. */
@@ -84,8 +91,7 @@ export class FakeClient extends Client {
     for (let runs = 0; runs < RUNS_MAX; runs++) {
       const job = this.jobs.find((one) => one.state === "ready");
       if (!job) return;
-      await this.#run(job);
-      if (job.state !== "succeeded") throw job.error;
+      await this.#runOrThrow(job);
     }
     throw new PunctualError(`runAll stopped after ${RUNS_MAX} jobs; does a task enqueue itself without end?`);
   }
@@ -97,7 +103,11 @@ export class FakeClient extends Client {
 
   override async call<T>(method: string, path: string, parts: RequestParts = {}): Promise<T> {
     const [, tenant, id, cancel] = (ROUTE.exec(path) ?? []).map((part) => part && decodeURIComponent(part));
-    if (tenant && !id && method === "POST") return executionOf(this.#record(tenant, parts)) as T;
+    if (tenant && !id && method === "POST") {
+      const job = this.#record(tenant, parts);
+      if (this.#isInline && job.state === "ready") await this.#runOrThrow(job);
+      return executionOf(job) as T;
+    }
     if (!id || method !== (cancel ? "POST" : "GET"))
       throw new PunctualError(`FakeClient does not support ${method} ${path}`);
     const job = this.jobs.find((one) => one.id === id && one.tenant === tenant);
@@ -140,6 +150,11 @@ export class FakeClient extends Client {
     return job;
   }
 
+  async #runOrThrow(job: RecordedJob): Promise<void> {
+    await this.#run(job);
+    if (job.state !== "succeeded") throw job.error;
+  }
+
   #run(job: RecordedJob): Promise<void> {
     if (!this.#app) throw new PunctualError("this FakeClient cannot run jobs; create it with mockApp(app)");
     if (!this.#runs.has(job)) this.#runs.set(job, execute(this.#app, job));
@@ -148,8 +163,8 @@ export class FakeClient extends Client {
 }
 
 /** Replaces the app's client with a new `FakeClient`, and returns it. Call it before each test. */
-export function mockApp(app: App): FakeClient {
-  return (app.client = new FakeClient(app));
+export function mockApp(app: App, options?: FakeOptions): FakeClient {
+  return (app.client = new FakeClient(app, options));
 }
 
 async function execute(app: App, job: RecordedJob): Promise<void> {
@@ -187,17 +202,4 @@ function executionOf(job: RecordedJob): Partial<Omit<Execution, "attempts">> & {
     finished_at: isOpen(job) ? null : new Date().toISOString(),
     attempts: state === "dead_lettered" ? [{ attempt: 1, error: storedError(job.error) }] : [],
   };
-}
-
-function refusal(status: number, code: string, detail: string): Refused {
-  return new Refused(status, {
-    status,
-    code,
-    detail,
-    title: detail,
-    errors: [],
-    request_id: "",
-    retryable: false,
-    type: "",
-  });
 }

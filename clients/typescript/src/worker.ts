@@ -107,9 +107,9 @@ export class Worker {
   constructor(options: WorkerOptions, handler: RunningHandler) {
     this.#slots = Math.floor(options.slots ?? 1);
     this.#lease = Math.round(options.lease ?? 30_000);
-    if (!(this.#slots >= 1 && this.#lease >= 1_000 && this.#lease <= 86_400_000)) {
-      throw new RangeError("slots must be 1 or more, and a lease lasts 1 s to 24 h");
-    }
+    if (!(this.#slots >= 1)) throw new RangeError(`slots must be 1 or more, not ${options.slots}`);
+    if (!(this.#lease >= 1_000 && this.#lease <= 86_400_000))
+      throw new RangeError(`lease must be between 1000 and 86400000 milliseconds, not ${options.lease}`);
     if (!(Number.isInteger(options.prefetch ?? 0) && (options.prefetch ?? 0) >= 0))
       throw new RangeError("prefetch must be an integer, 0 or more");
     this.#options = { ...options };
@@ -297,7 +297,7 @@ export class Worker {
       if (!(error instanceof Unavailable || error instanceof Refused)) throw error;
       this.#unanswered.push(identity);
       if (error instanceof Unavailable || reports) return this.#outbox.failed("claim", reported, error);
-      this.#log.error(`the server rejects the worker's claim, so the worker stops: ${error}`);
+      this.#log.error(`the worker stops because the server rejected its request for jobs: ${error}`);
       this.#refusal = error;
       this.drain();
     } finally {
@@ -344,7 +344,8 @@ export class Worker {
     if (held.isLost || now >= held.deadline) return this.#held.delete(held);
     let reason: string;
     if (this.#isDraining) reason = "the worker is stopping";
-    else if (held.isPrefetched && now >= held.receivedAt + HOLD_MS) reason = "prefetched, but no slot became free";
+    else if (held.isPrefetched && now >= held.receivedAt + HOLD_MS)
+      reason = "the job was prefetched, but no worker slot became free";
     else if (held.stopped && held.isPrefetched) reason = held.stopped.message;
     else return false;
     this.#prefetch.reset();
@@ -400,7 +401,7 @@ export class Worker {
     const { execution_id, attempt, fencing_token } = held.reference;
     const { value, bytes, problem } = storedResult(returned);
     if (problem)
-      this.#log.warn(`${held.lease.kind} ${execution_id} succeeded, but its result was left out: ${problem}`);
+      this.#log.warn(`${held.lease.kind} ${execution_id} succeeded, but its result was not stored: ${problem}`);
     this.#outbox.add(held, { execution_id, attempt, fencing_token, action: "complete", result: value }, bytes);
   }
 

@@ -4,7 +4,7 @@ import { App, InvalidArguments, JobFailed, NotRetryable, ResultTimeout } from "p
 import { FakeClient, makeJob, mockApp } from "punctual/testing";
 import { z } from "zod";
 
-import { range } from "./support/mock.mjs";
+import { mockServer, range } from "./support/mock.mjs";
 import { quiet, startNode, until } from "./support/processes.mjs";
 
 function run(t, app, options = {}) {
@@ -96,6 +96,32 @@ test("the fake client records, runs, deduplicates and cancels jobs", async () =>
   );
   await assert.rejects(unwanted.result(), JobFailed);
   await assert.rejects(fake.getCluster(), /does not support GET \/v1\/cluster/);
+});
+
+test("an inline fake runs each job at enqueue, and a result that was not stored throws", async () => {
+  const app = new App();
+  const fake = mockApp(app, { inline: true });
+  const task = app.task("t", ({ size }) => "x".repeat(size));
+  await task.enqueue({ size: 2 });
+  assert.equal(fake.jobs[0].result, "xx");
+  await assert.rejects(task.enqueue({ size: -1 }), RangeError);
+  const large = await task.enqueue({ size: 70_000 });
+  await assert.rejects(large.result(), { name: "ResultUnavailable", message: /70002 bytes/ });
+});
+
+test("the options of enqueue add to the task's, and middleware cannot change the task's", async () => {
+  const app = new App().use({ enqueue: ({ submission }, next) => ((submission.labels.n += "+"), next()) });
+  const fake = mockApp(app);
+  const task = app.task("t", { requires: { gpu: "yes" }, labels: { n: "1" }, maxAttempts: 5 });
+  await task.enqueue();
+  await task.enqueue({}, { requires: { zone: "a" }, retry: { max_attempts: 2 } });
+  const { requires, labels, retry } = fake.jobs[1].submission;
+  assert.deepEqual([requires, labels, retry], [{ gpu: "yes", zone: "a" }, { n: "1+" }, { max_attempts: 2 }]);
+});
+
+test("a schedule that another service acknowledges is an error", async () => {
+  const { url } = await mockServer(() => ({ body: { ok: true } }));
+  await assert.rejects(new App({ server: url }).client.putSchedule("default", "s", {}), { code: "not_punctual" });
 });
 
 test("shutdown hooks run in reverse order, also after a failed startup", async () => {

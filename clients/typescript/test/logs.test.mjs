@@ -56,6 +56,34 @@ for (const accepts_logs of [true, undefined]) {
   });
 }
 
+test("a slow upload of large logs holds up no other job", async () => {
+  const fields = { attempt: 1, fencing_token: 1, lease_ms: 600_000, expires_in_ms: 600_000 };
+  const leases = [...Array(8).fill(1 << 20), 10].map((payload, n) => ({ execution_id: `${n}`, payload, ...fields }));
+  const [stored, logged] = [gate(), {}];
+  const server = await mockServer(async ({ path, body }) => {
+    if (path.endsWith(":log")) return problem(503, "no_leader");
+    const sent = (body.logs ?? []).map((item) => [item.execution_id, Buffer.from(item.data, "base64").length]);
+    if (sent.some(([, size]) => size > 4_096)) await stored;
+    for (const [id, size] of sent) logged[id] = (logged[id] ?? 0) + size;
+    const granted = path.endsWith(":claim") ? leases.splice(0, 1) : [];
+    return { body: { leases: granted, accepts_logs: true, reports: [], results: [], poll_after_ms: 20 } };
+  });
+  const client = new Client({ server: server.url });
+  const options = { queues: "q", client, prefetch: 0, log: quiet, handleSignals: false };
+  const worker = new Worker(options, (job) => job.log("x".repeat(job.payload - 1)));
+  const running = worker.run();
+  try {
+    await until("the last job is reported", () => logged[8]);
+    assert.equal(logged[0], undefined);
+  } finally {
+    stored.open();
+    worker.drain();
+    await running;
+  }
+  // The backlog of logs is limited, so a later job kept only the end of its log.
+  assert.deepEqual([logged[0], logged[7], logged[8]], [1 << 20, 4_096, 10]);
+});
+
 test("a full buffer keeps the head and the tail", () => {
   const [output, text, half] = [new Output(), "0123456789abc".repeat(250_000), 512 << 10];
   for (let at = 0; at < text.length; at += 70_001) output.write(text.slice(at, at + 70_001));

@@ -33,7 +33,10 @@ def main(words: Sequence[str] | None = None) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    environment = "The server is set by PUNCTUAL_SERVER, PUNCTUAL_TOKEN or PUNCTUAL_TOKEN_FILE, and PUNCTUAL_CA_FILE."
+    environment = (
+        "The connection comes from PUNCTUAL_SERVER, PUNCTUAL_TENANT, PUNCTUAL_CA_FILE, "
+        "and one of PUNCTUAL_TOKEN_FILE, PUNCTUAL_TOKEN and PUNCTUAL_JWT_FILE."
+    )
     parser = argparse.ArgumentParser(prog="python -m punctual", epilog=environment)
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     worker = commands.add_parser("worker", help="run an app's tasks until SIGTERM", epilog=environment)
@@ -46,18 +49,29 @@ def _parser() -> argparse.ArgumentParser:
         command.add_argument("app", metavar="MODULE:APP", help="where the App is, such as shop.tasks:app")
 
     add = worker.add_argument
-    add("--queue", action="append", help="a queue to serve; may be repeated (default: all that the tasks name)")
+    add(
+        "--queue",
+        action="append",
+        help="a queue to take jobs from; repeat in order of preference (default: all of the app's)",
+    )
     size = worker.add_mutually_exclusive_group().add_argument
-    size("--slots", type=_positive, default=10, metavar="N", help="jobs at a time in this process (default: 10)")
-    size("--processes", type=_positive, metavar="N", help="run jobs in N child processes, and kill those that do not stop")
-    add("--lease", type=float, default=30.0, metavar="SECONDS", help="how soon a dead worker's jobs move on (default: 30)")
-    add("--stop-grace", type=float, default=5.0, metavar="SECONDS", help="time that a job gets to stop (default: 5)")
-    add("--prefetch", type=int, metavar="N", help="the most short jobs to claim ahead; 0 turns prefetch off")
-    add("--label", action="append", type=_label, default=[], metavar="NAME=VALUE", help="matched against `requires`")
+    size("--slots", type=_positive, default=10, metavar="N", help="how many jobs run at the same time (default: 10)")
+    size("--processes", type=_positive, metavar="N", help="run jobs in N child processes, which enforces time limits")
+    add("--lease", type=float, default=30.0, metavar="SECONDS", help="retry a dead worker's jobs after this (default: 30)")
+    add("--stop-grace", type=float, default=5.0, metavar="SECONDS", help="how long a job may take to stop (default: 5)")
+    add("--prefetch", type=int, metavar="N", help="claim up to N short jobs in advance; 0 turns prefetch off")
+    add(
+        "--label",
+        action="append",
+        type=_label,
+        default=[],
+        metavar="NAME=VALUE",
+        help="a worker label, for tasks with `requires`",
+    )
     add("--no-sync", action="store_true", help="do not write the periodic tasks to the server")
 
     sync.add_argument("--prune", action="store_true", help="delete this app's schedules that are no longer in the code")
-    sync.add_argument("--force", action="store_true", help="also overwrite newer definitions and others' schedules")
+    sync.add_argument("--force", action="store_true", help="also overwrite schedules from a newer deploy or another source")
 
     relay.add_argument("database", nargs="?", default="", help="a connection string (default: the PG* variables)")
     relay.add_argument("--table", default=outbox.TABLE, help=f"the outbox table (default: {outbox.TABLE})")

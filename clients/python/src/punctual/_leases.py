@@ -27,6 +27,9 @@ _WAIT_SECONDS_MAX = 0.25
 _SHORT_LIMIT_SECONDS = 10.0
 _ITEMS_MAX = 1_000
 _REPORT_BYTES_MAX = 1 << 20
+# The server stores this much output together with a report. It takes up to a second to store more.
+_SMALL_LOG_BYTES = 4 << 10
+_LOG_BACKLOG_BYTES_MAX = 4 << 20
 
 Finished = tuple[Job, Report]
 
@@ -36,6 +39,7 @@ class Leases:
         self.lock = threading.RLock()
         self.can_claim = threading.Condition(self.lock)
         self.can_report = threading.Condition(self.lock)
+        self.can_report_large_logs = threading.Condition(self.lock)
         self.timers_changed = threading.Condition(self.lock)
         self.drain_changed = threading.Condition(self.lock)
         self.jobs: dict[tuple[str, int, int], Job] = {}
@@ -45,6 +49,8 @@ class Leases:
         self.is_claim_parked = False
         #: When the timer loop wakes next.
         self.timer_at = math.inf
+        #: Reports with a large log. They get requests of their own, so that no claim or other report waits for them.
+        self.with_large_logs: deque[Finished] = deque()
         self._slots, self._start = slots, start
         self._prefetch_max = min(slots * _PREFETCH_PER_SLOT, _PREFETCH_MAX) if prefetch_max is None else prefetch_max
         self._prefetch = 0
@@ -119,12 +125,12 @@ class Leases:
         if self.needs_report_request():
             self.can_report.notify()
 
-    def take_reports(self) -> list[Finished]:
+    def take_reports(self, with_large_logs: bool = False) -> list[Finished]:
         """The reports for one request. The caller passes each job to `forget`, or the list to `return_reports`."""
         taken: list[Finished] = []
-        size = 0
-        while self._finished and len(taken) < _ITEMS_MAX and size < _REPORT_BYTES_MAX:
-            job, report = finished = self._finished.popleft()
+        size, waiting = 0, self.with_large_logs if with_large_logs else self._finished
+        while waiting and len(taken) < _ITEMS_MAX and size < _REPORT_BYTES_MAX:
+            job, report = finished = waiting.popleft()
             job._is_reporting = True
             taken.append(finished)
             if len(report) > 1:
@@ -167,7 +173,7 @@ class Leases:
     def _end_prefetch(self) -> None:
         """Releases the prefetched jobs. Prefetch resumes when short jobs have brought the average down again."""
         self._duration, self._prefetch = max(self._duration or 0, _WAIT_SECONDS_MAX), 0
-        self._release_waiting("prefetched, but no slot was free")
+        self._release_waiting("the job was prefetched, but no worker slot became free")
         self.advance()
 
     def _learn(self, job: Job, now: float) -> None:
@@ -186,9 +192,13 @@ class Leases:
 
     def _queue_report(self, job: Job, report: Report) -> None:
         if job._is_lost:
-            self.forget(job)
-        else:
-            self._finished.append((job, report))
+            return self.forget(job)
+        if job._output and len(job._output) > _SMALL_LOG_BYTES:
+            if sum(len(other._output or ()) for other, _ in self.with_large_logs) < _LOG_BACKLOG_BYTES_MAX:
+                self.with_large_logs.append((job, report))
+                return self.can_report_large_logs.notify()
+            job._output.keep_last(_SMALL_LOG_BYTES)
+        self._finished.append((job, report))
 
 
 def _can_wait(job: Job) -> bool:

@@ -36,6 +36,9 @@ class Output:
             self._end += len(data)
             del self._tail[: max(len(self) - _BYTES_MAX, 0)]
 
+    def keep_last(self, size: int) -> None:
+        self.forget(self._end - size)
+
     def forget(self, offset: int | None = None) -> None:
         """Drops the bytes below `offset`, or all of them."""
         with self._lock:

@@ -63,7 +63,8 @@ class Schedules:
         while not over.wait(pause):
             try:
                 for name, outcome in self.sync(is_recheck=is_recheck).items():
-                    log.log(logging.DEBUG if outcome == "unchanged" else logging.INFO, "schedule %s: %s", name, outcome)
+                    text = "not updated, because a newer deploy changed it recently" if outcome == "deferred" else outcome
+                    log.log(logging.DEBUG if outcome == "unchanged" else logging.INFO, "schedule %s: %s", name, text)
                 is_recheck, pause = True, _RECHECK_SECONDS
             except Unavailable as error:
                 pause = backoff.next(error.retry_after)
@@ -83,7 +84,9 @@ class Schedules:
                 if error.status != 412:
                     error.args = (f"schedule {name}: {error}",)
                     raise
-        raise Unavailable(f"schedule {name} keeps being changed by others", elsewhere=False)
+        raise Unavailable(
+            f"cannot write schedule {name}: other clients changed it {_CONFLICTS_MAX} times in a row", elsewhere=False
+        )
 
     def _try_sync(self, name: str, force: bool, is_recheck: bool) -> str:
         declared = self._declared[name]

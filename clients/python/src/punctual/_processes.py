@@ -123,7 +123,11 @@ class ProcessRunner:
         if child.is_ready and not child.process.is_alive():
             child = self._spawn(child)
         try:
-            report = self._run(child, job) if child.wait_until_ready(job) else _reports.release("stopped before it began")
+            report = (
+                self._run(child, job)
+                if child.wait_until_ready(job)
+                else _reports.release("the job was stopped before it started")
+            )
         except (ProcessKilled, ProcessDied) as error:
             child = self._spawn(child)
             report = _reports.failure(job, error)

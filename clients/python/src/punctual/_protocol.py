@@ -28,6 +28,7 @@ _EXPECTED_FIELD = {
     "executions": "execution_id",
     "executions:batch": "items",
     "schedules": "rule",
+    "sso:exchange": "secret",
     "schedules:batch": "items",
     "leases:claim": "leases",
     "leases:log": "results",
@@ -147,7 +148,7 @@ class Request:
 
     def unreachable(self, server: str, error: OSError) -> Unavailable:
         self._nodes.failed(server)
-        return Unavailable(f"{server}: {str(error) or type(error).__name__}")
+        return Unavailable(f"cannot reach Punctual at {server}: {str(error) or type(error).__name__}")
 
     def result(self, server: str, response: Response) -> Any:
         """The JSON of a successful response. Raises `Unavailable` if another try may succeed, else `Refused`."""
@@ -171,7 +172,7 @@ class Request:
         elsewhere = status in _RETRIED[1:]
         if elsewhere:
             self._nodes.failed(server)
-        raise Unavailable(f"{server}: {status} {problem.get('detail')}", after, elsewhere)
+        raise Unavailable(f"{server} responded with status {status}: {problem.get('detail')}", after, elsewhere)
 
     def pause_after(self, error: Unavailable) -> float:
         """Seconds to wait before the next try. Raises the error if there is no next try."""
@@ -211,6 +212,7 @@ class Settings:
         self.servers = _settings.servers(server)
         self.timeout = timeout
         self._token = _settings.token(token)
+        self._jwt_file = None if self._token else _settings.jwt_file()
         self._ssl = _settings.tls(self.servers, ssl_context)
         self._nodes = Nodes(self.servers, self._ssl, follow_leader)
         self._batching = batching

@@ -58,10 +58,12 @@ def release(reason: str, delay_ms: int | None = None) -> Report:
 
 def without_user_data(report: Report) -> Report:
     """The same outcome for a server that rejected the report."""
-    reason = "the server rejected it"
     replacements = {
-        "result": {"result_left_out": True, "reason": reason},
-        "error": {"type": "Error", "message": f"the error is left out because {reason}"},
+        "result": {"result_left_out": True, "reason": "the server rejected the result"},
+        "error": {
+            "type": "Error",
+            "message": "the job failed, but the server rejected its error text; see the worker's log",
+        },
         "reason": None,
     }
     return {name: replacements.get(name, value) for name, value in report.items()}

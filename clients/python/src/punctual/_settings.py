@@ -15,7 +15,7 @@ def servers(given: str | Sequence[str] | None) -> list[str]:
     listed = named.split(",") if isinstance(named, str) else named
     urls = [_base_url(url.strip()) for url in listed if url.strip()]
     if not urls:
-        raise ValueError("no server given; write http://host:port")
+        raise ValueError("the list of servers is empty; give at least one URL, such as http://127.0.0.1:7070")
     return urls
 
 
@@ -28,22 +28,35 @@ def token(given: str | None) -> str | None:
     if given:
         return _checked_token(given, "the token argument")
     if path := os.environ.get("PUNCTUAL_TOKEN_FILE"):
-        try:
-            with open(path, "rb") as file:
-                content = file.read(65_536)
-        except OSError as error:
-            raise ValueError(f"cannot read PUNCTUAL_TOKEN_FILE {path}: {error.strerror}") from error
-        # Windows editors and PowerShell write a byte order mark.
-        is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        return _checked_token(content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace"), path)
+        return read_token("PUNCTUAL_TOKEN_FILE", path)
     text = os.environ.get("PUNCTUAL_TOKEN")
     return _checked_token(text, "PUNCTUAL_TOKEN") if text else None
+
+
+def jwt_file() -> str | None:
+    return os.environ.get("PUNCTUAL_JWT_FILE") or None
+
+
+def read_token(variable: str, path: str) -> str:
+    try:
+        with open(path, "rb") as file:
+            content = file.read(65_536)
+    except OSError as error:
+        raise ValueError(f"cannot read {variable} {path}: {error.strerror}") from error
+    # Windows editors and PowerShell write a byte order mark.
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return _checked_token(content.decode("utf-16" if is_utf16 else "utf-8-sig", "replace"), path)
 
 
 def tls(urls: Sequence[str], given: ssl.SSLContext | None) -> ssl.SSLContext | None:
     if given is not None or not any(url.lower().startswith("https") for url in urls):
         return given
-    return ssl.create_default_context(cafile=os.environ.get("PUNCTUAL_CA_FILE") or None)
+    path = os.environ.get("PUNCTUAL_CA_FILE") or None
+    try:
+        return ssl.create_default_context(cafile=path)
+    except OSError as error:
+        error.strerror = f"cannot read PEM certificates from PUNCTUAL_CA_FILE {path}: {error.strerror}"
+        raise
 
 
 def _checked_token(text: str, source: str) -> str:

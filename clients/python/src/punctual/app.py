@@ -78,8 +78,9 @@ class App:
         """Has the settings of `client`."""
         like = self.client
         return AsyncClient(
-            like.servers, token=like._token, timeout=like.timeout, ssl_context=like._ssl, batching=like._batching
-        )
+            like.servers, token=like._token, timeout=like.timeout, ssl_context=like._ssl, batching=like._batching,
+            follow_leader=like._nodes._probes,
+        )  # fmt: skip
 
     @overload
     def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> AsyncTask[P, R]: ...  # type: ignore[overload-overlap]
@@ -196,7 +197,10 @@ class App:
         prefetch: int | None = None,
         sync: bool = True,
     ) -> Worker:
-        """A `Worker` for this app's tasks. `queues` defaults to all that they name. `sync`: keep the schedules in sync."""
+        """A `Worker` for this app's tasks. `sync`: keep the schedules in sync.
+
+        `queues` is in order of preference. By default, the worker takes turns among all queues that the tasks name.
+        """
         if not self.tasks:
             raise ValueError("the app has no tasks; import the modules that define them before starting the worker")
         named = [fields["queue"] for fields in (*(task._fields for task in self.tasks.values()), *self._schedules.values())]
@@ -204,6 +208,7 @@ class App:
             queues or list(dict.fromkeys(named)), self.client,
             slots=slots, lease=lease, labels=labels, stop_grace=stop_grace, prefetch=prefetch,
         )  # fmt: skip
+        worker._rotates_queues = not queues
         worker._handlers.extend(self._handlers)
         if sync and self._schedules:
 

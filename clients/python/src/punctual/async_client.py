@@ -13,6 +13,7 @@ from . import _batching
 from ._batching import Item, Next
 from ._http import AsyncPool
 from ._protocol import Request, Settings
+from ._sso import JwtLogin
 from .async_calls import AsyncCalls
 from .errors import Error, Refused, Unavailable
 
@@ -56,6 +57,7 @@ class AsyncClient(Settings, AsyncCalls):
 
     def _reset(self) -> None:
         self._states: dict[asyncio.AbstractEventLoop, _LoopState] = {}
+        self._login = JwtLogin(self, self._jwt_file) if self._jwt_file else None
 
     async def call(
         self,
@@ -120,13 +122,17 @@ class AsyncClient(Settings, AsyncCalls):
                 raise Unavailable("the request timed out while it waited for earlier requests", elsewhere=False)
             return await self._exchange(state, request)
 
-    async def _exchange(self, state: _LoopState, request: Request) -> Any:
+    async def _exchange(self, state: _LoopState, request: Request, is_repeat: bool = False) -> Any:
+        login = self._login
+        header = await login.header_async(request.timeout()) if login else b""
         server = self._nodes.current
         pool = state.pools.get(server) or state.pools.setdefault(server, AsyncPool(server, self._ssl))
         try:
-            response = await pool.exchange(request.line, request.rest, request.timeout())
+            response = await pool.exchange(request.line + header, request.rest, request.timeout())
         except OSError as error:
             raise request.unreachable(server, error) from error
+        if login and login.is_revoked(header, response) and not is_repeat:
+            return await self._exchange(state, request, is_repeat=True)
         return request.result(server, response)
 
     async def _submit(self, state: _LoopState, path: str, item: Item) -> Any:

@@ -14,6 +14,7 @@ from . import _batching
 from ._batching import Item, Next
 from ._http import Pool
 from ._protocol import Backoff, Request, Settings, json_text
+from ._sso import JwtLogin
 from .calls import Calls, Problem
 from .errors import Error, Refused, Unavailable
 
@@ -74,7 +75,8 @@ class Client(Settings, Calls):
     """A client of one cluster. Threads may share it, and it may be used after a fork.
 
     `server`: one URL or several, as a list or separated by commas (default: PUNCTUAL_SERVER, else http://127.0.0.1:7070).
-    `token`: the API token (default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN).
+    `token`: the API token (default: the content of PUNCTUAL_TOKEN_FILE, else PUNCTUAL_TOKEN, else one that is
+    obtained and renewed with PUNCTUAL_JWT_FILE).
     `timeout`: seconds for a request including retries, plus any `wait_ms`.
     `ssl_context`: for https (default: trust PUNCTUAL_CA_FILE, else the system's authorities).
     `batching`: combine concurrent `submit_execution` calls into batch requests.
@@ -84,6 +86,7 @@ class Client(Settings, Calls):
     def _reset(self) -> None:
         self._pools = {url: Pool(url, self._ssl) for url in self.servers}
         self._queues: dict[str, _Queue] = {}
+        self._login = JwtLogin(self, self._jwt_file) if self._jwt_file else None
         _clients[id(self)] = self
 
     def call(
@@ -118,13 +121,17 @@ class Client(Settings, Calls):
             except Unavailable as error:
                 time.sleep(request.pause_after(error))
 
-    def _try(self, request: Request) -> Any:
+    def _try(self, request: Request, is_repeat: bool = False) -> Any:
+        login = self._login
+        header = login.header(request.timeout()) if login else b""
         server = self._nodes.current
         pool = self._pools.get(server) or self._pools.setdefault(server, Pool(server, self._ssl))
         try:
-            response = pool.exchange(request.line, request.rest, request.timeout())
+            response = pool.exchange(request.line + header, request.rest, request.timeout())
         except OSError as error:
             raise request.unreachable(server, error) from error
+        if login and login.is_revoked(header, response) and not is_repeat:
+            return self._try(request, is_repeat=True)
         return request.result(server, response)
 
     def _submit(self, path: str, item: Item) -> Any:

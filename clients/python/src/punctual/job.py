@@ -26,7 +26,7 @@ class RetryIn(Exception):
     """Raise it to be retried after this many seconds, instead of after the retry policy's backoff."""
 
     def __init__(self, seconds: float, message: str = "") -> None:
-        super().__init__(message or f"to be tried again in {seconds} s")
+        super().__init__(message or f"the job asked to be retried in {seconds} s")
         self.seconds = seconds
 
 

@@ -105,6 +105,8 @@ class Enqueuer(Generic[P, R]):
         merged = {**self._options, **given}
         for name in given.keys() & self._options.keys() & {"labels", "requires", "retry"}:
             merged[name] = {**(self._options[name] or {}), **given[name]}
+        if "max_attempts" in given.get("retry", ()) and "max_attempts" not in given:
+            merged.pop("max_attempts", None)
         return Enqueuer(self._app, self._definition, merged)
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:

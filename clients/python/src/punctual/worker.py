@@ -1,8 +1,8 @@
 """The worker: claims leases, runs handlers, renews, reports and drains.
 
-Four threads talk to the server. One claims and carries reports along, one sends the reports that no claim carries, one
-renews leases and watches their timers, and one sends logs. They share `_leases.Leases`. If one of them fails, `run` raises
-its exception.
+Five threads talk to the server. One claims and carries reports along, one sends the reports that no claim carries, one sends
+the reports with large logs, one renews leases and watches their timers, and one sends the logs of running jobs. They share
+`_leases.Leases`. If one of them fails, `run` raises its exception.
 """
 
 from __future__ import annotations
@@ -69,14 +69,17 @@ class Worker:
         worker_id: Optional[str] = None,
         prefetch: Optional[int] = None,
     ) -> None:
-        if slots < 1 or not 1 <= lease <= 86_400:
-            raise ValueError("slots must be 1 or more, and a lease lasts 1 s to 24 h")
+        if slots < 1:
+            raise ValueError(f"slots must be 1 or more, not {slots}")
+        if not 1 <= lease <= 86_400:
+            raise ValueError(f"lease must be between 1 and 86400 seconds, not {lease}")
         if prefetch is not None and prefetch < 0:
             raise ValueError("prefetch must be 0 or more")
         self.client = client or Client()
         self.worker_id = worker_id or f"{socket.gethostname()[:60]}-{os.getpid()}-{secrets.token_hex(4)}"
         self._path = f"/v1/workers/{quote(self.worker_id, safe='')}"
         self._queues = [queues] if isinstance(queues, str) else list(queues)
+        self._rotates_queues = False
         self._lease, self._grace = lease, stop_grace
         self._labels = dict(labels or {})
         self._handlers = Handlers()
@@ -123,13 +126,13 @@ class Worker:
         A second signal also stops the jobs. Raises `Refused` if the server rejects the claims.
         """
         if not self._handlers.functions:
-            raise ValueError("no function for any job: decorate one with @worker.job()")
+            raise ValueError("the worker has no handler; register one with @worker.job() before calling run()")
         self._runner.open()
         before = {}
         try:
             if threading.current_thread() is threading.main_thread():
                 before = {number: signal.signal(number, self._on_signal) for number in (signal.SIGTERM, signal.SIGINT)}
-            log.info("worker %s serves %s", self.worker_id, ", ".join(self._queues))
+            log.info("worker %s started; its queues are %s", self.worker_id, ", ".join(self._queues))
             self._serve()
         finally:
             self._over.set()
@@ -139,7 +142,7 @@ class Worker:
             self._runner.close()
         if self._failure:
             raise self._failure
-        log.info("worker %s has signed off", self.worker_id)
+        log.info("worker %s stopped", self.worker_id)
 
     async def run_async(self) -> None:
         """`run` inside an asyncio application: async handlers use the running loop.
@@ -169,6 +172,7 @@ class Worker:
             leases.is_draining = True
             leases.advance()
             leases.can_report.notify()
+            leases.can_report_large_logs.notify()
             leases.timers_changed.notify()
 
     def stop(self) -> None:
@@ -181,7 +185,7 @@ class Worker:
     def _serve(self) -> None:
         leases = self._leases
         claims = self._start(self._claim)
-        for loop in (self._report, self._renew, self._send_logs, *self._background):
+        for loop in (self._report, self._report_large_logs, self._renew, self._send_logs, *self._background):
             self._start(loop)
         self._wait_until(lambda: leases.is_draining)
         # Ends a long poll, so that the server grants nothing more.
@@ -247,9 +251,9 @@ class Worker:
 
     def _claim(self) -> None:
         leases, backoff, request_id = self._leases, Backoff(), secrets.token_hex(16)
-        kinds = list(self._handlers.functions)
+        kinds, queues = list(self._handlers.functions), self._queues
         fixed = {
-            "worker_id": self.worker_id, "queues": self._queues, "lease_ms": int(self._lease * 1000),
+            "worker_id": self.worker_id, "lease_ms": int(self._lease * 1000),
             "kinds": None if None in kinds or len(kinds) > _CLAIM_KINDS_MAX else kinds, "labels": self._labels,
         }  # fmt: skip
         while True:
@@ -261,15 +265,17 @@ class Worker:
                 carried = leases.take_reports() if self._reports_paused_until <= monotonic() else []
                 # A claim with reports does not wait for work, so their acknowledgement is never delayed.
                 wait_ms = 0 if carried else int(min(20.0, self._lease / 3) * 1000)
-                claim = {**fixed, "request_id": request_id, "max": leases.wanted(), "wait_ms": wait_ms}
+                claim = {**fixed, "request_id": request_id, "queues": queues, "max": leases.wanted(), "wait_ms": wait_ms}
                 leases.is_claim_parked = not carried
                 leases.advance()
             try:
                 pause = self._claim_once(claim, carried)
                 backoff.failures, request_id = 0, secrets.token_hex(16)
+                if self._rotates_queues:
+                    queues = queues[1:] + queues[:1]
             except Refused as error:
                 if not carried:
-                    log.error("the server rejects the claim, so this worker stops: %s", error)
+                    log.error("the worker stops because the server rejected its request for jobs: %s", error)
                     return self._give_up(error)
                 # One of the reports may be the cause.
                 pause = 0.0
@@ -277,7 +283,7 @@ class Worker:
             except Unavailable as error:
                 # The request id stays: if the claim arrived, the server returns the same leases.
                 pause = backoff.next(error.retry_after)
-                log.warning("claim failed; trying again in %.1f s: %s", pause, error)
+                log.warning("cannot claim jobs; trying again in %.1f s: %s", pause, error)
                 self._retry_reports(carried, pause)
             if pause:
                 with leases.lock:
@@ -315,6 +321,15 @@ class Worker:
             elif self._over.wait(max(pause, 0)):
                 return
 
+    def _report_large_logs(self) -> None:
+        leases, backoff = self._leases, Backoff()
+        while not self._over.is_set():
+            with leases.lock:
+                leases.can_report_large_logs.wait_for(lambda: self._over.is_set() or leases.with_large_logs)
+                taken = leases.take_reports(with_large_logs=True)
+            if taken:
+                self._send_reports(taken, backoff)
+
     def _send_reports(self, taken: list[Finished], backoff: Backoff) -> None:
         body = {"worker_id": self.worker_id, "leases": [{**report, **job._reference()} for job, report in taken]}
         body.update(logs._items_of(job for job, _ in taken))
@@ -322,7 +337,7 @@ class Worker:
             response: ReportResults = self.client.call("POST", "/v1/leases:report", body, once_within=10.0)
         except Unavailable as error:
             pause = backoff.next(error.retry_after)
-            log.warning("report failed; trying again in %.1f s: %s", pause, error)
+            log.warning("cannot report finished jobs; trying again in %.1f s: %s", pause, error)
             self._retry_reports(taken, pause)
         except Refused as error:
             self._isolate_rejected(taken, error, backoff)
@@ -336,7 +351,7 @@ class Worker:
         """The server rejects a whole request for one bad report. Halving finds that report and delivers the others."""
         if error.code == "not_punctual" and not 400 <= error.status < 500:
             # A proxy's redirect or login page says nothing about the reports.
-            log.warning("report failed; trying again: %s", error)
+            log.warning("cannot report finished jobs; trying again: %s", error)
             return self._retry_reports(taken, backoff.next())
         if len(taken) > 1:
             self._send_reports(taken[: len(taken) // 2], backoff)
@@ -346,7 +361,7 @@ class Worker:
         if error.status in _BAD_CONTENT and job._output:
             job._output.forget()
             return self._send_reports(taken, backoff)
-        log.error("the report of %s was rejected: %s", job.execution_id, error)
+        log.error("the server rejected the outcome of job %s: %s", job.execution_id, error)
         reduced = _reports.without_user_data(report)
         if error.status in _BAD_CONTENT and reduced != report:
             self._send_reports([(job, reduced)], backoff)
@@ -364,7 +379,9 @@ class Worker:
                 if now + pause < job._deadline + _REPORT_SECONDS_AFTER_LEASE:
                     kept.append((job, report))
                 else:
-                    log.error("giving up on the report of %s; the job will run again", job.execution_id)
+                    log.error(
+                        "the outcome of job %s could not be sent to the server, so the job may run again", job.execution_id
+                    )
                     self._leases.forget(job)
             if kept:
                 self._reports_paused_until = now + pause
@@ -373,11 +390,12 @@ class Worker:
     def _acknowledge(self, taken: list[Finished], results: list[ReportResult], drain: bool) -> None:
         for result in results:
             if result["status"] != "ok":
-                log.warning("the report of %s came too late: %s", result["execution_id"], result.get("reason"))
+                message = "the outcome of job %s was not recorded because its lease had already ended (%s)"
+                log.warning(message, result["execution_id"], result.get("reason"))
         for job, _ in taken:
             self._leases.forget(job)
         if drain and not self._leases.is_draining:
-            log.info("an operator drains this worker")
+            log.info("an operator drained this worker; it stops when its running jobs have finished")
             self.drain()
 
     def _renew(self) -> None:
@@ -407,7 +425,7 @@ class Worker:
             body = {"worker_id": self.worker_id, "leases": items}
             response: ReportResults = self.client.call("POST", "/v1/leases:renew", body, once_within=within)
         except (Refused, Unavailable) as error:
-            log.warning("%d leases could not be renewed: %s", len(due), error)
+            log.warning("cannot renew the leases of %d jobs; trying again: %s", len(due), error)
             pause = backoff.next(getattr(error, "retry_after", None))
             for job in due:
                 job._renew_at = monotonic() + min(pause, job._length / 6)

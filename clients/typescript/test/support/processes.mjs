@@ -15,7 +15,8 @@ export const quiet = { info() {}, warn() {}, error() {} };
 
 export const punctualBin = process.env.PUNCTUAL_BIN;
 // The developer's own settings must not reach the clients under test.
-for (const name of ["SERVER", "TOKEN", "TOKEN_FILE", "CA_FILE", "TENANT"]) delete process.env[`PUNCTUAL_${name}`];
+for (const name of ["SERVER", "TOKEN", "TOKEN_FILE", "JWT_FILE", "CA_FILE", "TENANT"])
+  delete process.env[`PUNCTUAL_${name}`];
 
 /** Resolves with the first truthy value of `condition`. */
 export async function until(what, condition) {
