@@ -12,6 +12,7 @@ use std::net::TcpStream;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+mod batches;
 mod teams;
 
 use crate::processes::{PATIENCE, Process, free_address, punctual};

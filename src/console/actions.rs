@@ -3,6 +3,7 @@
 //! Each row is a call of the API with the fields that its form has. Path, rights, and what the call does come from the API's own
 //! table of calls. Callers: buttons, and [`crate::form`].
 
+mod batch;
 mod channel;
 mod control;
 mod schedule;
@@ -46,6 +47,8 @@ pub(crate) enum Then {
     Back,
     /// To the execution that the answer names.
     Execution,
+    /// To the batch that the response names.
+    Batch,
     /// To the schedule that the answer names.
     Schedule,
     /// To the operation that the answer names.
@@ -149,6 +152,13 @@ const DELAY: Field = field(
     "Delay",
     "For example 10m. No delay if empty.",
     Kind::Text,
+);
+
+const CANCEL_MODE: Field = field(
+    "/mode",
+    "If an execution is running",
+    "By default, it ends when its worker has stopped it.",
+    Kind::Choice(&["request", "now"]),
 );
 
 const fn action(
@@ -330,15 +340,7 @@ const ACTIONS: &[Action] = &[
             "cancelExecution",
             "Cancel",
             "Cancellation requested. A running execution stops when its worker receives the request.",
-            &[
-                field(
-                    "/mode",
-                    "If it is running",
-                    "By default, the execution ends when its worker has stopped it.",
-                    Kind::Choice(&["request", "now"]),
-                ),
-                REASON,
-            ],
+            &[CANCEL_MODE, REASON],
         )
     },
     action(
@@ -497,6 +499,7 @@ impl Action {
             .iter()
             .chain(control::ACTIONS)
             .chain(channel::ACTIONS)
+            .chain(batch::ACTIONS)
     }
 }
 

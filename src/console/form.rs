@@ -11,7 +11,7 @@ use askama::Template;
 use punctual_api::call::parse_query;
 use punctual_api::reply::Reply;
 use punctual_wire::{
-    FieldError, Generation, Json, NextOccurrence, Operation, Page, Problem, Schedule, Warning,
+    FieldError, FullSchedule, Json, NextOccurrence, Operation, Page, Problem, Warning,
 };
 
 use crate::actions::{Action, Field, Kind, Source};
@@ -49,6 +49,11 @@ impl Fields {
 }
 
 impl Field {
+    /// Whether the field is one of a schedule's alternative rules.
+    fn is_rule(&self) -> bool {
+        self.place.starts_with("/rule/") && self.place != "/rule/time_zone"
+    }
+
     /// Whether an error at `pointer` is about this field.
     fn has(&self, pointer: &str) -> bool {
         let pointer = pointer.strip_prefix("query:").unwrap_or(pointer);
@@ -85,6 +90,8 @@ impl Input {
 #[derive(Default)]
 struct Tried {
     upcoming: Vec<NextOccurrence>,
+    /// When a schedule with parents would run.
+    after: Option<String>,
     warnings: Vec<Warning>,
     operation: Option<Operation>,
 }
@@ -97,8 +104,12 @@ impl Tried {
                 ..Self::default()
             });
         }
-        let status = read::<Schedule>(reply)?.status.unwrap_or_default();
+        let FullSchedule { base, added, .. } = read(reply)?;
+        let status = base.status.unwrap_or_default();
         Ok(Self {
+            after: added
+                .after_schedules
+                .map(|parents| crate::words::after(&parents, added.run_if)),
             upcoming: status.upcoming,
             warnings: status.warnings,
             operation: None,
@@ -204,6 +215,8 @@ impl<'a> Doing<'a> {
         let names = [
             "execution",
             "schedule",
+            "batch",
+            "host",
             "channel",
             "operation",
             "queue",
@@ -315,20 +328,19 @@ fn plain(text: &str) -> String {
 
 /// The definition of a schedule that the address asks for.
 async fn earlier(visitor: &Visitor, schedule: &str) -> Result<Json, Refused> {
-    let wanted = visitor
-        .param("generation")
-        .and_then(|text| text.parse::<u64>().ok());
+    let wanted = visitor.param("generation");
     let path = format!("{schedule}/generations");
-    let page: Page<Generation> = visitor
+    // As raw JSON, so that every field of the definition is restored.
+    let page: Page<Json> = visitor
         .get(&path, &[("view", "full"), ("page_size", GENERATIONS)])
         .await?;
     let found = page
         .items
         .into_iter()
-        .find(|item| Some(item.generation) == wanted);
-    let found = found
-        .ok_or_else(|| Refused::new(404, "Version not found", "That version is no longer kept."))?;
-    Json::from_value(&found.schedule).map_err(|error| Refused::unwritable(&error))
+        .find(|item| at(item, "/generation").is_some_and(|number| Some(number.text()) == wanted));
+    found
+        .and_then(|item| at(&item, "/schedule"))
+        .ok_or_else(|| Refused::new(404, "Version not found", "That version is no longer kept."))
 }
 
 /// The page of an action.

@@ -39,6 +39,7 @@ use crate::visitor::{Refused, Visitor};
 
 const STYLE: &str = concat!(
     include_str!("assets/console.css"),
+    include_str!("assets/batches.css"),
     include_str!("assets/icons.css")
 );
 const SCRIPT: &str = concat!(
@@ -50,6 +51,7 @@ const SCRIPT: &str = concat!(
 const PLACES: &[&str] = &[
     "",
     "audit",
+    "batches",
     "channels",
     "cluster",
     "console",
@@ -59,6 +61,7 @@ const PLACES: &[&str] = &[
     "executions",
     "find",
     "forecast",
+    "hosts",
     "operations",
     "plans",
     "queues",

@@ -11,7 +11,14 @@ use crate::show::encoded;
 use crate::visitor::{Visitor, read};
 
 /// The lists that exist for each tenant and for all tenants.
-const LISTS: [&str; 4] = ["schedules", "executions", "dead-letters", "channels"];
+pub(crate) const LISTS: [&str; 6] = [
+    "schedules",
+    "executions",
+    "batches",
+    "dead-letters",
+    "hosts",
+    "channels",
+];
 /// Groups of pages, each page with its path and title.
 const MENU: &[(&str, &[(&str, &str)])] = &[
     (
@@ -20,6 +27,7 @@ const MENU: &[(&str, &[(&str, &str)])] = &[
             ("", "Overview"),
             ("schedules", "Schedules"),
             ("executions", "Executions"),
+            ("batches", "Batches"),
             ("dead-letters", "Dead letters"),
             ("operations", "Operations"),
         ],
@@ -29,6 +37,7 @@ const MENU: &[(&str, &[(&str, &str)])] = &[
         &[
             ("queues", "Queues"),
             ("workers", "Workers"),
+            ("hosts", "Hosts"),
             ("forecast", "Forecast"),
         ],
     ),

@@ -3,6 +3,8 @@
 //! Each page is a few reads of the API and a template. Lists have fifty rows and a way to the next ones.
 
 mod across;
+mod batches;
+mod chain;
 mod channels;
 mod cluster;
 mod dead_letters;
@@ -11,6 +13,7 @@ mod execution;
 mod executions;
 mod find;
 mod forecast;
+mod hosts;
 mod log;
 mod operations;
 mod overview;
@@ -24,7 +27,7 @@ use punctual_wire::{Page, Problem};
 use serde::de::DeserializeOwned;
 
 use crate::frame::Frame;
-use crate::navigation::{Tenants, list_address};
+use crate::navigation::{LISTS, Tenants, list_address};
 use crate::show::encoded;
 use crate::visitor::{Refused, Visitor};
 use crate::{form, session};
@@ -59,12 +62,10 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["workers"] => queues::workers(visitor).await,
         ["cluster"] => cluster::page(visitor).await,
         ["audit"] => cluster::audit(visitor).await,
-        [list @ ("schedules" | "executions" | "dead-letters" | "channels")] => {
-            match Tenants::of(visitor).await.select("").as_str() {
-                "" => list_in(visitor, "", list).await,
-                only => Err(Refused::See(list_address(only, list) + &visitor.filters())),
-            }
-        }
+        [list] if LISTS.contains(list) => match Tenants::of(visitor).await.select("").as_str() {
+            "" => list_in(visitor, "", list).await,
+            only => Err(Refused::See(list_address(only, list) + &visitor.filters())),
+        },
         ["t", tenant, list] if !tenant.is_empty() => list_in(visitor, tenant, list).await,
         ["t", tenant, "schedules", schedule] => schedules::one(visitor, tenant, schedule).await,
         ["t", tenant, "schedules", schedule, "versions"] => {
@@ -74,6 +75,7 @@ pub(crate) async fn shown(visitor: &Visitor) -> Result<Reply, Refused> {
         ["t", tenant, "executions", execution, "log"] => {
             log::page(visitor, tenant, execution).await
         }
+        ["t", tenant, "batches", batch] => batches::one(visitor, tenant, batch).await,
         ["t", tenant, "dead-letters", group] => dead_letters::group(visitor, tenant, group).await,
         _ => Err(Refused::no_page()),
     }
@@ -85,6 +87,8 @@ async fn list_in(visitor: &Visitor, tenant: &str, list: &str) -> Result<Reply, R
         "schedules" => schedules::all(visitor, tenant).await,
         "executions" => executions::all(visitor, tenant).await,
         "dead-letters" => dead_letters::groups(visitor, tenant).await,
+        "batches" => batches::all(visitor, tenant).await,
+        "hosts" => hosts::all(visitor, tenant).await,
         "channels" => channels::all(visitor, tenant).await,
         _ => Err(Refused::no_page()),
     }

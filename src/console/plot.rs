@@ -5,7 +5,7 @@ use std::fmt;
 use askama::filters::HtmlSafe;
 use punctual_base::time::Timestamp;
 use punctual_base::width;
-use punctual_wire::{Execution, ExecutionState};
+use punctual_wire::{Batch, Execution, ExecutionState};
 
 use crate::show::{Mark, encoded, measured};
 
@@ -40,7 +40,28 @@ impl Plot {
                 state: it.state,
             })
         };
-        let mut runs: Vec<_> = executions.iter().filter_map(run).collect();
+        Self::sorted(executions.iter().filter_map(run).collect())
+    }
+
+    /// For runs on every host, each of which lasts until its last host has finished.
+    pub(crate) fn of_batches(batches: &[Batch]) -> Self {
+        let run = |it: &Batch| {
+            let finished_at = it.ended_at?.0;
+            Some(Run {
+                address: format!("../batches/{}", encoded(&it.batch_id)),
+                finished_at,
+                duration_ms: it.created_at.map(|from| finished_at.since(from.0).0),
+                state: match it.state.as_str() {
+                    "succeeded" => ExecutionState::Succeeded,
+                    "cancelled" => ExecutionState::Cancelled,
+                    _ => ExecutionState::DeadLettered,
+                },
+            })
+        };
+        Self::sorted(batches.iter().filter_map(run).collect())
+    }
+
+    fn sorted(mut runs: Vec<Run>) -> Self {
         runs.sort_by_key(|run| run.finished_at);
         Self(runs)
     }

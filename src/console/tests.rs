@@ -128,7 +128,10 @@ fn every_action_is_a_call_with_fields_that_the_contract_has() {
                 assert!(!next.is_null(), "{at}");
                 schema = resolve(&next);
             }
-            if let Kind::Choice(words) = field.kind {
+            if field.place == "/each" {
+                // A plain string in the contract, so that it can gain values.
+                assert!(schema["description"].to_string().contains("`host`"), "{at}");
+            } else if let Kind::Choice(words) = field.kind {
                 assert_eq!(schema["enum"], serde_json::json!(words), "{at}");
             }
         }

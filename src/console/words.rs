@@ -1,5 +1,7 @@
 //! Plain English for the API's identifiers: reasons, policies, actions and health checks.
 
+use punctual_wire::RunIf;
+
 /// Why an execution finished, or why a run was skipped.
 pub(crate) fn reason(id: &str) -> String {
     phrase(
@@ -21,6 +23,10 @@ pub(crate) fn reason(id: &str) -> String {
             ("dst_gap", "a clock change skipped this time"),
             ("quota", "a quota was reached"),
             ("superseded", "the schedule was edited"),
+            ("parent_failed", "a parent did not succeed"),
+            ("parent_not_failed", "no parent failed"),
+            ("parent_skipped", "a parent was skipped"),
+            ("parent_missing", "a parent had no run at this time"),
         ],
     )
 }
@@ -44,7 +50,26 @@ pub(crate) fn option(id: &str) -> String {
             ("buffer_one", "Queue one and skip the rest"),
             ("buffer", "Queue them"),
             ("cancel_running", "Cancel the earlier run"),
+            ("succeeded", "All parents succeeded"),
+            ("failed", "At least one parent failed"),
+            ("ended", "All parents ended, with any outcome"),
+            ("host", "Every host, once on each"),
         ],
+    )
+}
+
+/// When a schedule with these parents runs, for example "after extract and clean succeed".
+pub(crate) fn after(parents: &[String], run_if: Option<RunIf>) -> String {
+    let (joint, verb) = match run_if {
+        None | Some(RunIf::Succeeded) => (" and ", "succeed"),
+        Some(RunIf::Failed) => (" or ", "fail"),
+        Some(RunIf::Ended) => (" and ", "end"),
+    };
+    let is_singular = parents.len() == 1 || run_if == Some(RunIf::Failed);
+    format!(
+        "after {} {verb}{}",
+        parents.join(joint),
+        if is_singular { "s" } else { "" }
     )
 }
 

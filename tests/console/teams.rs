@@ -5,15 +5,15 @@ use serde_json::{Value, json};
 use super::{Browser, Process, started};
 
 /// A node with the tenants `default` and `billing`, and an admin who is signed in.
-struct Teams {
+pub(super) struct Teams {
     _node: Process,
     _data: tempfile::TempDir,
-    admin: Browser,
+    pub(super) admin: Browser,
     token: String,
 }
 
 impl Teams {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let data = tempfile::tempdir().expect("a directory");
         let token = format!("punctual_{}", "7".repeat(64));
         let (file, config) = (data.path().join("token"), data.path().join("node.toml"));
@@ -39,7 +39,7 @@ impl Teams {
         teams
     }
 
-    fn api(&self, method: &str, path: &str, body: &Value) -> Value {
+    pub(super) fn api(&self, method: &str, path: &str, body: &Value) -> Value {
         let headers = format!("authorization: Bearer {}\r\n", self.token);
         let body = if body.is_null() {
             String::new()
@@ -53,6 +53,18 @@ impl Teams {
         serde_json::from_str(&page.body).expect("JSON")
     }
 
+    /// A browser that is signed in with a token for the tenant `billing` alone.
+    pub(super) fn member(&self, name: &str, roles: &[&str]) -> Browser {
+        let spec = json!({"token": name, "roles": roles, "tenants": ["billing"], "payloads": true});
+        let mut browser = Browser::at(&self.admin.listen);
+        browser.sign_in(
+            self.api("POST", "tokens", &spec)["secret"]
+                .as_str()
+                .expect("a secret"),
+        );
+        browser
+    }
+
     fn submit(&self, tenant: &str, id: &str, customer: &str) {
         let job = json!({"execution_id": id, "kind": "charge", "queue": "pay", "labels": {"customer": customer}, "retry": {"max_attempts": 1}});
         self.api("POST", &format!("tenants/{tenant}/executions"), &job);
@@ -62,7 +74,7 @@ impl Teams {
 impl Browser {
     /// Follows redirects, and checks that the page has everything in `present` and nothing in `absent`.
     #[track_caller]
-    fn shows(&self, path: &str, present: &[&str], absent: &[&str]) {
+    pub(super) fn shows(&self, path: &str, present: &[&str], absent: &[&str]) {
         let page = self.get(path);
         if let Some(next) = page.header("location") {
             return self.shows(next, present, absent);
@@ -88,13 +100,7 @@ impl Browser {
 #[test]
 fn a_tenant_bound_token_opens_in_its_tenant_and_an_admin_sees_all() {
     let teams = Teams::start();
-    let spec = json!({"token": "team", "roles": ["operator"], "tenants": ["billing"]});
-    let mut team = Browser::at(&teams.admin.listen);
-    team.sign_in(
-        teams.api("POST", "tokens", &spec)["secret"]
-            .as_str()
-            .expect("a secret"),
-    );
+    let team = teams.member("team", &["operator"]);
     let own = [
         "\"/t/billing/schedules\"",
         "\"/t/billing/executions\"",

@@ -45,6 +45,19 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "Time zone",
         "For example Europe/Berlin. UTC if empty.",
     ),
+    field(
+        "/after_schedules",
+        "Parent schedules",
+        "Names separated by commas. Leave the rule and time zone above empty.",
+        Kind::List,
+    )
+    .starts("Or run after other schedules"),
+    field(
+        "/run_if",
+        "Run if",
+        "By default, all parents must succeed.",
+        Kind::Choice(&["succeeded", "failed", "ended"]),
+    ),
     QUEUE.starts("Job for a worker"),
     text(
         "/kind",
@@ -52,6 +65,31 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
         "The job type, which selects the handler in the worker. Defaults to the schedule's name.",
     ),
     PAYLOAD,
+    field(
+        "/requires",
+        "Required worker labels",
+        "One name=value per line. Only workers with these labels get the job.",
+        Kind::Pairs("="),
+    )
+    .starts("Where to run"),
+    field(
+        "/each",
+        "Run on",
+        "By default, one worker runs the job. Workers name their host with the label host.",
+        Kind::Choice(&["host"]),
+    ),
+    field(
+        "/max_parallel",
+        "Maximum hosts at a time",
+        "For a job on every host. No limit if empty.",
+        Kind::Number,
+    ),
+    field(
+        "/max_failures",
+        "Stop after failed hosts",
+        "No further host starts after this many have failed. No limit if empty.",
+        Kind::Number,
+    ),
     text(
         "/http/url",
         "URL",

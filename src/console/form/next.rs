@@ -13,6 +13,7 @@ impl Doing<'_> {
         #[serde(default)]
         struct Made {
             execution_id: Option<String>,
+            batch_id: Option<String>,
             schedule_id: Option<String>,
             operation: Option<String>,
             plan_id: Option<String>,
@@ -28,6 +29,7 @@ impl Doing<'_> {
             Then::TestResult if made.delivered => None,
             Then::TestResult => return place("executions", made.execution_id).unwrap_or_default(),
             Then::Execution => place("executions", made.execution_id),
+            Then::Batch => place("batches", made.batch_id),
             Then::Schedule => place("schedules", made.schedule_id),
             Then::Operation => made
                 .operation

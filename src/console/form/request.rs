@@ -73,8 +73,7 @@ impl Doing<'_> {
             };
             if without.iter().any(|other| other.place == field.place) {
                 // Without some rule, a new schedule's time zone would not be checked.
-                let is_rule = field.place.starts_with("/rule/") && field.place != "/rule/time_zone";
-                if is_rule && self.target.method == "POST" {
+                if field.is_rule() && self.target.method == "POST" {
                     body.set(
                         "/rule/cron",
                         Json::from_value(&"@daily").unwrap_or_default(),
@@ -96,6 +95,9 @@ impl Doing<'_> {
                 }),
             }
         }
+        if removed.contains(&"/after_schedules") {
+            removed.push("/run_if");
+        }
         // Inner fields first, or they would bring back an object that was removed.
         removed.sort_unstable_by(|a, b| b.cmp(a));
         for place in removed {
@@ -113,7 +115,14 @@ impl Doing<'_> {
         // The form does not show a worker as a recipient, and the basic view hides the URL.
         let has = |place| at(&self.present, place).is_some_and(|value| !value.is_null());
         let may_have_other = has("/notify/kind") || has("/view");
+        let has_rule = self
+            .action
+            .fields
+            .iter()
+            .any(|field| field.is_rule() && is_set(field.place));
         match place {
+            // A schedule with parents has no rule at all, not even the settings that the form does not show.
+            _ if place.starts_with("/rule/") && is_set("/after_schedules") && !has_rule => "/rule",
             "/http/url" => "/http",
             "/notify/http/url" if is_set("/notify/channels") => "/notify/http",
             "/notify/http/url" => "/notify",

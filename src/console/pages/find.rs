@@ -2,7 +2,7 @@
 
 use askama::Template;
 use punctual_api::reply::Reply;
-use punctual_wire::{Execution, Json, Schedule};
+use punctual_wire::{Execution, FullSchedule, Json};
 
 use super::across::{self, Part};
 use super::{List, drawn, of_tenant};
@@ -53,7 +53,7 @@ pub(super) async fn page(visitor: &Visitor) -> Result<Reply, Refused> {
 struct Results<'a> {
     f: &'a Frame,
     part: &'a str,
-    schedules: List<Part<Schedule>>,
+    schedules: List<Part<FullSchedule>>,
     executions: List<Part<Execution>>,
 }
 

@@ -4,18 +4,22 @@ use askama::Template;
 use bytes::Bytes;
 use punctual_api::reply::Reply;
 use punctual_wire::{
-    Execution, ExecutionState, Explanation, Generation, Json, NextOccurrences, OccurrenceRecord,
-    Page, Preview, PreviewResult, Schedule, ScheduleDay, ScheduleDays, ScheduleState,
-    ScheduleStatus,
+    Execution, ExecutionState, Explanation, Extended, FullOccurrence, FullSchedule, Generation,
+    Json, NextOccurrences, Page, Preview, PreviewResult, Schedule, ScheduleAdded, ScheduleDay,
+    ScheduleDays, ScheduleState, ScheduleStatus,
 };
+use serde::Deserialize;
 
 use super::across::{self, Part};
+use super::chain::{Drawing, rule_in_short};
+use super::hosts::Grid;
 use super::{List, drawn, of_tenant};
 use crate::frame::{Button, Frame};
 use crate::navigation::Link;
 use crate::plot::{self, Plot};
 use crate::show::{Mark, encoded, measured};
 use crate::visitor::{Refused, Visitor, read};
+use crate::words;
 
 /// Rows of the history on a schedule's own page.
 const HISTORY: &str = "12";
@@ -27,6 +31,7 @@ struct Row {
     schedule: Schedule,
     status: ScheduleStatus,
     name: String,
+    rule: String,
     mark: Mark,
 }
 
@@ -40,11 +45,13 @@ impl Row {
         format!("{} of {} succeeded", well.count(), recent.len())
     }
 
-    fn of(mut schedule: Schedule) -> Self {
+    fn of(full: FullSchedule) -> Self {
+        let (rule, mut schedule) = (rule_in_short(&full), full.base);
         let status = schedule.status.take().unwrap_or_default();
         Self {
             name: schedule.schedule_id.clone().unwrap_or_default(),
             mark: mark(&status),
+            rule,
             schedule,
             status,
         }
@@ -107,7 +114,7 @@ pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refuse
     drawn(&All {
         f,
         new: across::in_each_tenant(visitor, f, "createSchedule"),
-        list: found.map(|part: Part<Schedule>| Part {
+        list: found.map(|part: Part<FullSchedule>| Part {
             tenant: part.tenant,
             items: part.items.into_iter().map(Row::of).collect(),
             more: part.more,
@@ -194,7 +201,10 @@ struct One<'a> {
     description: String,
     coming: Vec<Coming>,
     changes: Vec<punctual_wire::ZoneChange>,
-    history: Page<OccurrenceRecord>,
+    history: Page<FullOccurrence>,
+    has_parents: bool,
+    chain: Option<Drawing>,
+    grid: Option<Grid>,
     days: Vec<ScheduleDay>,
     plot: Plot,
     settings: Vec<(&'static str, String)>,
@@ -211,10 +221,23 @@ fn work_of(schedule: &Schedule) -> Option<Json> {
 
 pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<Reply, Refused> {
     let path = of_tenant(tenant, &format!("schedules/{}", encoded(name)));
-    let schedule: Schedule = visitor.get(&path, &[]).await?;
-    let payload = work_of(&schedule);
-    let settings = settings(&schedule);
-    let (description, changes, coming) = coming(visitor, &schedule, &path).await;
+    let schedule: FullSchedule = visitor.get(&path, &[]).await?;
+    let (base, added) = (&schedule.base, &schedule.added);
+    let payload = work_of(base);
+    let settings = settings(base, added);
+    let (description, changes, coming) = match &added.after_schedules {
+        Some(parents) => (
+            format!("Runs {}", words::after(parents, added.run_if)),
+            Vec::new(),
+            Vec::new(),
+        ),
+        None => coming(visitor, base, &path).await,
+    };
+    let has_parents = added.after_schedules.is_some();
+    let grid = match added.each {
+        Some(_) => Grid::read(visitor, tenant, name).await,
+        None => None,
+    };
     let row = Row::of(schedule);
     let named = [("tenant", tenant), ("schedule", name)];
     let hold = match row.status.state {
@@ -228,6 +251,10 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
         "backfillSchedule",
         "deleteSchedule",
     ];
+    let actions = actions.map(|call| match call {
+        "backfillSchedule" if has_parents => Button::none(),
+        _ => visitor.button(call, &named),
+    });
     drawn(&One {
         f: &Frame::new(visitor, "Schedules", name).await,
         explained: visitor.try_get(&format!("{path}:explain"), &[]).await,
@@ -238,14 +265,20 @@ pub(super) async fn one(visitor: &Visitor, tenant: &str, name: &str) -> Result<R
             .get::<ScheduleDays>(&format!("{path}/days"), &[])
             .await?
             .days,
-        plot: recent_runs(visitor, tenant, name).await,
+        plot: match &grid {
+            Some(grid) => Plot::of_batches(&grid.runs),
+            None => recent_runs(visitor, tenant, name).await,
+        },
+        chain: Drawing::read(visitor, tenant, name).await,
+        grid,
+        has_parents,
         row,
         description,
         coming,
         changes,
         settings,
         payload,
-        actions: actions.map(|call| visitor.button(call, &named)).into(),
+        actions: actions.into(),
     })
 }
 
@@ -310,11 +343,27 @@ async fn coming(
 }
 
 /// The definition, by the names that forms, the command line and the API share. What is not set is left out.
-fn settings(schedule: &Schedule) -> Vec<(&'static str, String)> {
+fn settings(schedule: &Schedule, added: &ScheduleAdded) -> Vec<(&'static str, String)> {
     let text = |json: Json| serde_json::from_str(json.text()).unwrap_or_else(|_| brief(&json));
     let shown = |name, value: Result<Json, serde_json::Error>| Some((name, text(value.ok()?)));
     let rows = [
         shown("rule", Json::from_value(&schedule.rule)),
+        added
+            .after_schedules
+            .as_ref()
+            .map(|parents| ("runs", words::after(parents, added.run_if))),
+        added
+            .each
+            .as_ref()
+            .map(|each| ("runs on", format!("every {each}"))),
+        shown(
+            "maximum hosts at a time",
+            Json::from_value(&added.max_parallel),
+        ),
+        shown(
+            "stop after failed hosts",
+            Json::from_value(&added.max_failures),
+        ),
         shown("kind", Json::from_value(&schedule.kind)),
         shown("queue", Json::from_value(&schedule.queue)),
         shown("priority", Json::from_value(&schedule.priority)),
@@ -368,6 +417,14 @@ fn brief(json: &Json) -> String {
     shown.collect::<Vec<_>>().join(", ")
 }
 
+/// The fields of a generation's schedule that [`Generation`] lacks.
+#[derive(Deserialize)]
+struct GenerationAdded {
+    schedule: ScheduleAdded,
+}
+
+type FullGeneration = Extended<Generation, GenerationAdded>;
+
 /// An earlier definition, with what was other than now.
 struct Version {
     generation: Generation,
@@ -389,11 +446,12 @@ pub(super) async fn versions(
     name: &str,
 ) -> Result<Reply, Refused> {
     let path = of_tenant(tenant, &format!("schedules/{}/generations", encoded(name)));
-    let page: Page<Generation> = visitor
+    let page: Page<FullGeneration> = visitor
         .get(&path, &[("view", "full"), ("page_size", "100")])
         .await?;
-    let with_payload = |schedule: &Schedule| {
-        let mut all = settings(schedule);
+    let with_payload = |item: &FullGeneration| {
+        let schedule = &item.base.schedule;
+        let mut all = settings(schedule, &item.added.schedule);
         all.extend(
             schedule
                 .description
@@ -403,13 +461,9 @@ pub(super) async fn versions(
         all.extend(work_of(schedule).map(|json| ("payload", json.text().to_owned())));
         all
     };
-    let now = page
-        .items
-        .first()
-        .map(|item| with_payload(&item.schedule))
-        .unwrap_or_default();
-    let version = |item: Generation| {
-        let then = with_payload(&item.schedule);
+    let now = page.items.first().map(with_payload).unwrap_or_default();
+    let version = |item: FullGeneration| {
+        let (then, item) = (with_payload(&item), item.base);
         let gone = now
             .iter()
             .filter(|(name, _)| then.iter().all(|(n, _)| n != name));

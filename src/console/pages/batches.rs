@@ -1,0 +1,169 @@
+//! The list of batches, and the page of one batch with its progress and members.
+
+use askama::Template;
+use punctual_api::reply::Reply;
+use punctual_wire::{Batch, BatchCounts, BatchMember};
+
+use super::across::{self, Part};
+use super::{List, drawn, list, of_tenant};
+use crate::frame::{Button, Frame};
+use crate::show::{Mark, encoded, grouped};
+use crate::visitor::{Refused, Visitor};
+
+const STATES: [&str; 6] = [
+    "open",
+    "running",
+    "succeeded",
+    "failed",
+    "cancelled",
+    "expired",
+];
+
+/// A progress bar with a coloured segment for each outcome.
+#[derive(Template)]
+#[template(path = "batch_progress.html")]
+struct Progress {
+    /// Each segment's class, start and length. Lengths are in members.
+    segments: Vec<(&'static str, u64, u64)>,
+    finished: u64,
+    total: u64,
+}
+
+impl Progress {
+    fn of(counts: &BatchCounts) -> Self {
+        let (mut segments, mut finished) = (Vec::new(), 0);
+        for (class, count) in [
+            ("ok", counts.succeeded),
+            ("bad", counts.failed),
+            ("late", counts.missed),
+            ("off", counts.cancelled),
+        ] {
+            segments.extend((count > 0).then_some((class, finished, count)));
+            finished += count;
+        }
+        Self {
+            segments,
+            finished,
+            total: counts.total,
+        }
+    }
+
+    fn text(&self) -> String {
+        format!(
+            "{} of {} finished",
+            grouped(self.finished),
+            grouped(self.total)
+        )
+    }
+}
+
+fn title(batch: &Batch) -> &str {
+    match &batch.schedule_id {
+        Some(schedule) => schedule,
+        None if batch.description.is_empty() => "Batch",
+        None => &batch.description,
+    }
+}
+
+pub(super) fn member_mark(member: &BatchMember) -> Mark {
+    Mark::named(match member.state.as_str() {
+        "open" => "unfinished",
+        "pending" => "waiting",
+        state => state,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "batches.html")]
+struct All<'a> {
+    f: &'a Frame,
+    list: List<Part<Batch>>,
+    invalid: Option<String>,
+    state: &'a str,
+    schedule: &'a str,
+    label: &'a str,
+}
+
+pub(super) async fn all(visitor: &Visitor, tenant: &str) -> Result<Reply, Refused> {
+    let filters = ["state", "schedule", "label"]
+        .map(|name| (name, visitor.param(name).unwrap_or_default().trim()));
+    let query: Vec<_> = filters
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .collect();
+    let (list, invalid) = across::list(visitor, (tenant, "batches"), &query).await?;
+    let [state, schedule, label] = filters.map(|(_, value)| value);
+    drawn(&All {
+        f: &Frame::new(visitor, "Batches", "Batches").await.for_list(),
+        list,
+        invalid,
+        state,
+        schedule,
+        label,
+    })
+}
+
+#[derive(Template)]
+#[template(path = "batch.html")]
+struct One<'a> {
+    f: &'a Frame,
+    it: Batch,
+    list: List<BatchMember>,
+    /// The states that the members are filtered by.
+    state: &'a str,
+    actions: [Button; 3],
+}
+
+impl One<'_> {
+    /// Each count with its name, and the filter that lists its members.
+    fn tiles(&self) -> Vec<(&'static str, &'static str, u64)> {
+        let counts = &self.it.counts;
+        let mut tiles = vec![
+            ("Total", "", counts.total),
+            ("Unfinished", "pending,open", counts.pending + counts.open),
+            ("Succeeded", "succeeded", counts.succeeded),
+            ("Failed", "failed", counts.failed),
+        ];
+        tiles.extend(match self.it.schedule_id {
+            Some(_) => vec![
+                ("Missed", "missed", counts.missed),
+                (
+                    "Cancelled or not run",
+                    "cancelled,not_run",
+                    counts.cancelled,
+                ),
+            ],
+            None => vec![("Cancelled", "cancelled", counts.cancelled)],
+        });
+        tiles
+    }
+}
+
+pub(super) async fn one(visitor: &Visitor, tenant: &str, id: &str) -> Result<Reply, Refused> {
+    let path = of_tenant(tenant, &format!("batches/{}", encoded(id)));
+    let it: Batch = visitor.get(&path, &[]).await?;
+    let list = list(visitor, &format!("{path}/members"), &["state"], &[]).await?;
+    let has_ended = it.ended_at.is_some();
+    // A run on every host is retried as a new run, so it must have ended.
+    let can_retry = it.counts.failed + it.counts.missed > 0
+        && it.state != "cancelled"
+        && (has_ended || it.schedule_id.is_none());
+    let calls = [
+        ("retryBatch", can_retry),
+        ("sealBatch", it.state == "open"),
+        ("cancelBatch", !has_ended),
+    ];
+    let named = [("tenant", tenant), ("batch", id)];
+    let actions = calls.map(|(call, applies)| match applies {
+        true => visitor.button(call, &named),
+        false => Button::none(),
+    });
+    let frame = Frame::new(visitor, "Batches", format!("{} · {id}", title(&it))).await;
+    drawn(&One {
+        f: &frame.every(if has_ended { 0 } else { 5 }),
+        actions,
+        state: visitor.param("state").unwrap_or_default(),
+        it,
+        list,
+    })
+}
