@@ -256,6 +256,12 @@ pub(super) enum Noun {
     /// Submit, inspect, retry and cancel executions (job runs).
     #[command(subcommand)]
     Execution(execution::Verb),
+    /// Track a group of jobs as a whole, and run a follow-up when all have ended.
+    #[command(subcommand)]
+    Batch(super::batch::Verb),
+    /// List and retire the hosts on which schedules with --each host run.
+    #[command(subcommand)]
+    Host(super::host::Verb),
     /// Replay, cancel, pause or delete many objects at once.
     #[command(subcommand)]
     Operation(operation::Verb),
@@ -346,6 +352,8 @@ impl Noun {
                 | Self::Bench(_)
                 | Self::Schedule(_)
                 | Self::Execution(_)
+                | Self::Batch(_)
+                | Self::Host(_)
                 | Self::Operation(_)
                 | Self::Key(_)
                 | Self::Throttle(_)

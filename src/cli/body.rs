@@ -91,6 +91,12 @@ impl Body {
         }
     }
 
+    /// Adds the fields of `other`, which replace those of the same name.
+    pub(super) fn extend(&mut self, other: Self) {
+        self.0.retain(|(name, _)| !other.has(name));
+        self.0.extend(other.0);
+    }
+
     /// Whether a field is there.
     pub(super) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(n, _)| n == name)

@@ -69,7 +69,7 @@ fn wanted(matches: &ArgMatches, noun: &str) -> Option<(&'static str, &'static st
         .filter(|id| id.starts_with(char::is_lowercase))
         .find(is_marked)
     {
-        Some("schedule") => Some(("schedules", "schedule_id")),
+        Some("schedule" | "after_schedules") => Some(("schedules", "schedule_id")),
         Some("queue" | "queues" | "notify_queue") => Some(("queues", "queue")),
         Some("tenant") => Some(("tenants", "tenant")),
         Some("name") if noun == "tenant" => Some(("tenants", "tenant")),

@@ -1,24 +1,21 @@
 //! `punctual execution …`
 
+mod job;
 mod list;
 mod show;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+pub(super) use self::job::JobArgs;
 use self::show::show;
-use super::args::{pair, span};
-use super::body::{Body, PayloadArgs};
+use super::args::span;
 use super::dead_letters;
 use super::exit::Code;
 use super::explain;
 use super::failure::Failure;
-use super::http_call::HttpArgs;
-use super::key::PlacementArgs;
 use super::logs;
-use super::notify::NotifyArgs;
 use super::output::Output;
 use super::retry;
 use punctual_client::{Answer, Client};
@@ -112,66 +109,18 @@ pub(super) enum Verb {
 
 /// What `execution submit` is given.
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["kind", "file", "post", "get", "call"]))]
 #[command(after_help = "\
 Examples:
   punctual execution submit --kind mail --queue mail --payload '{\"to\": \"ann@example.com\"}'
   punctual execution submit --kind report --queue reports --delay 2h --unique-key monthly
   punctual execution submit --post https://example.com/hook --body '{\"a\": 1}' --wait")]
 pub(super) struct Submit {
-    /// Job kind, which selects the worker's handler.
-    #[arg(long, required_unless_present_any = ["file", "post", "get", "call"])]
-    kind: Option<String>,
-    /// Read the execution from a JSON file. `-` is standard input. Flags override the file.
-    #[arg(long, short, value_name = "FILE")]
-    file: Option<PathBuf>,
-    /// Queue to submit to.
-    #[arg(long)]
-    queue: Option<String>,
     #[command(flatten)]
-    payload: PayloadArgs,
-    #[command(flatten)]
-    http: HttpArgs,
-    #[command(flatten)]
-    notify: NotifyArgs,
-    /// Execution id, unique within the tenant (default: generated).
-    #[arg(long, value_name = "ID")]
-    id: Option<String>,
-    /// Run after this delay, such as 10m.
-    #[arg(long, value_name = "DURATION", conflicts_with = "due_at")]
-    delay: Option<String>,
-    /// Run at this timestamp.
-    #[arg(long, value_name = "TIME")]
-    due_at: Option<String>,
-    /// Run after this execution has finished. Repeatable.
-    #[arg(long, value_name = "EXECUTION")]
-    after: Vec<String>,
-    /// Required outcome of the --after executions: succeeded (default), failed or ended.
-    #[arg(long, value_name = "END")]
-    run_if: Option<String>,
-    /// What to do if their outcome differs: cancel (default) or dead_letter.
-    #[arg(long, value_name = "POLICY")]
-    otherwise: Option<String>,
-    /// Priority from 0 (lowest) to 9 (highest).
-    #[arg(long, value_name = "N")]
-    priority: Option<u8>,
-    /// Maximum number of attempts, including the first.
-    #[arg(long, value_name = "N")]
-    max_attempts: Option<u32>,
-    /// Allow only one open execution with this key.
-    #[arg(long, value_name = "KEY")]
-    unique_key: Option<String>,
-    /// What to do if the unique key is taken: reject (default), return_existing, replace, or buffer_one to run once more
-    /// afterwards.
-    #[arg(long, value_name = "WHAT")]
-    on_conflict: Option<String>,
+    job: JobArgs,
     /// Replace the execution with this unique key that has not started. If one is running, this one runs after it.
     #[arg(long, requires = "unique_key", conflicts_with = "on_conflict")]
     keep_latest: bool,
-    #[command(flatten)]
-    placement: PlacementArgs,
-    /// Add a label. Repeatable.
-    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
-    labels: Vec<(String, String)>,
     /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.
     #[arg(long, value_name = "DURATION", num_args = 0..=1, require_equals = true,
           default_missing_value = WAIT, value_parser = span)]
@@ -246,7 +195,7 @@ async fn get(execution: &str, client: &Client, output: &Output) -> Result<Code, 
             .map(explain::sentence)
             .or(answer.value.waiting_for);
     }
-    output.answer(&answer, |e| show(e, output));
+    output.answer(&answer, |e| show(e, &answer.added(), output));
     Ok(Code::Ok)
 }
 
@@ -326,25 +275,7 @@ async fn discard(
 }
 
 async fn submit(submit: Submit, client: &Client, output: &Output) -> Result<Code, Failure> {
-    submit.http.must_be_whole()?;
-    let mut body = Body::from_file(submit.file.as_deref())?;
-    body.set("kind", submit.kind);
-    body.set("queue", submit.queue);
-    body.set_json("payload", submit.payload.read()?);
-    submit.http.lay_over(&mut body)?;
-    submit.notify.lay_over(&mut body);
-    body.set("execution_id", submit.id);
-    body.set("delay", submit.delay);
-    body.set("due_at", submit.due_at);
-    body.set("after", (!submit.after.is_empty()).then_some(submit.after));
-    body.set("run_if", submit.run_if);
-    body.set("otherwise", submit.otherwise);
-    body.set("priority", submit.priority);
-    body.set_in("retry", "max_attempts", submit.max_attempts);
-    body.set_in("unique", "key", submit.unique_key);
-    body.set_in("unique", "on_conflict", submit.on_conflict);
-    submit.placement.lay_over(&mut body);
-    body.add_pairs("labels", &submit.labels);
+    let body = submit.job.body()?;
     let answer = match submit.keep_latest {
         true => client.submit_latest(&body, submit.dry_run).await?,
         false => client.submit_execution(&body, submit.dry_run).await?,
@@ -381,7 +312,7 @@ pub(super) async fn wait_for(
         // A newer server may have final states that this version does not know.
         let has_ended = state.is_final() || answer.value.finished_at.is_some();
         if has_ended || left.is_zero() {
-            output.answer(&answer, |e| show(e, output));
+            output.answer(&answer, |e| show(e, &answer.added(), output));
             return Ok(match state {
                 ExecutionState::Succeeded => Code::Ok,
                 _ if has_ended => Code::Unsuccessful,

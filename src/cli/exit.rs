@@ -28,7 +28,7 @@ codes! {
     NotFound = 3, "The object does not exist.";
     Conflict = 4, "Conflict: the object already exists, was changed concurrently, or is in the wrong state.";
     Unavailable = 5, "No server was available in time. The same command may succeed later.";
-    Unsuccessful = 6, "The awaited execution or test message did not succeed, or an import rejected some lines.";
+    Unsuccessful = 6, "The awaited execution, batch or test message did not succeed, or an import rejected some lines.";
     StillOpen = 7, "The awaited execution had not finished when --wait timed out.";
 }
 

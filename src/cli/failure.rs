@@ -10,6 +10,8 @@ use super::exit::Code;
 /// Fields whose flags have names of their own.
 const RENAMED: &[(&str, &str)] = &[
     ("/timeouts/attempt", "attempt-timeout"),
+    ("/timeouts/start", "start-timeout"),
+    ("/after_schedules", "after-schedule"),
     ("/execution_id", "id"),
     ("/labels", "label"),
     ("/filter/due_from", "since"),

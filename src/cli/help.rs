@@ -15,9 +15,9 @@ pub(super) const GLOBAL: &str =
 const GROUPS: &[(&str, &str)] = &[
     (
         "Everyday",
-        "status schedule execution worker queue channel preview",
+        "status schedule execution batch worker queue channel preview",
     ),
-    ("Schedules", "import calendar forecast tzdata"),
+    ("Schedules", "import calendar host forecast tzdata"),
     (
         "Limits and bulk changes",
         "operation throttle brake key kind",

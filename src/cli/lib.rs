@@ -28,6 +28,7 @@ use clap::{ArgMatches, FromArgMatches};
 mod args;
 mod audit;
 mod backup;
+mod batch;
 mod bench;
 mod body;
 mod brake;
@@ -48,6 +49,7 @@ mod failure;
 mod feed;
 mod forecast;
 mod help;
+mod host;
 mod http_call;
 mod import;
 mod key;
@@ -86,6 +88,7 @@ use punctual_client::worker::process::exec_as;
 
 /// Verbs that only read, and so may be watched.
 const READS: &[&str] = &[
+    "chain",
     "dead-letters",
     "explain",
     "generations",
@@ -93,6 +96,7 @@ const READS: &[&str] = &[
     "get",
     "health",
     "list",
+    "members",
     "next",
     "occurrences",
     "show",
@@ -122,8 +126,9 @@ fn run(words: &[OsString]) -> ExitCode {
             Ok(arguments) => arguments,
             Err(error) => return output::usage(&error),
         };
+        let follows = matches!(&arguments.noun, Noun::Batch(verb) if verb.follows_when_watched());
         let (is_watched, output) = (
-            arguments.watch,
+            arguments.watch && !follows,
             Output::to_terminal(arguments.output, arguments.color),
         );
         let done = match is_watched {
@@ -227,6 +232,8 @@ async fn call(noun: Noun, connection: &Connection, output: &Output) -> Result<ex
     let done = match noun {
         Noun::Schedule(verb) => schedule::run(verb, &client, output).await,
         Noun::Execution(verb) => execution::run(verb, &client, output).await,
+        Noun::Batch(verb) => batch::run(verb, &client, output).await,
+        Noun::Host(verb) => host::run(verb, &client, output).await,
         Noun::Operation(verb) => operation::run(verb, &client, output).await,
         Noun::Control(verb) => control::run(verb, &client, output).await,
         Noun::Queue(verb) => queue::run(verb, &client, output).await,

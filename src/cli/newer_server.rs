@@ -25,7 +25,7 @@ pub(super) fn warn(client: &Client, output: &Output) {
 pub(super) fn rows<T: Serialize + DeserializeOwned>(
     page: &Answer<Page<T>>,
     headings: &[&str],
-    row: impl Fn(&T) -> Vec<String>,
+    row: impl FnMut(&T) -> Vec<String>,
 ) -> Vec<Vec<String>> {
     let mut rows: Vec<_> = page.value.items.iter().map(row).collect();
     if serde_json::from_str::<Page<T>>(&page.text).is_ok() {

@@ -85,6 +85,11 @@ impl RuleArgs {
         Some((self.cron.as_deref()?, zone))
     }
 
+    /// Whether a flag says when the rule fires.
+    pub(super) fn has_kind(&self) -> bool {
+        self.kinds().iter().any(|(_, value)| value.is_some())
+    }
+
     pub(super) const fn has_calendars(&self) -> bool {
         !self.calendars.is_empty()
     }

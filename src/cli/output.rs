@@ -276,7 +276,9 @@ impl Output {
             let code = match word.trim_end() {
                 "succeeded" | "active" | "created" | "ok" | "leader" => "32",
                 "leased" | "ready" | "updated" | "backing_off" | "paused" | "draining" => "33",
-                "dead_lettered" | "expired" | "refused" | "failed" | "lease_lost" => "31",
+                "dead_lettered" | "expired" | "refused" | "failed" | "missed" | "lease_lost" => {
+                    "31"
+                }
                 "waiting" | "cancelled" | "completed" | "unchanged" => "2",
                 _ => return word.to_owned(),
             };

@@ -31,6 +31,13 @@ impl<'a> Progress<'a> {
         }
     }
 
+    /// Without the silence at first, for a user who asked to watch.
+    pub(super) fn at_once(output: &'a Output) -> Self {
+        let mut progress = Self::new(output);
+        progress.next = progress.began;
+        progress
+    }
+
     /// `share` is what is done and what there is in all; `None`: nobody knows, and the bar only moves.
     pub(super) fn show(&mut self, share: Option<(u64, u64)>, text: &str) {
         let now = Instant::now();

@@ -1,5 +1,6 @@
 //! `punctual schedule …`
 
+mod chain;
 mod define;
 
 use std::time::Duration;
@@ -21,8 +22,8 @@ use super::output::Output;
 use super::paging::{self, ListArgs, PageArgs};
 use punctual_client::{Client, ListFilter};
 use punctual_wire::{
-    CatchUp, ExecutionState, Generation, OccurrenceKind, OccurrenceRecord, Overlap, PauseSchedule,
-    ResumeSchedule, Schedule, TriggerSchedule,
+    CatchUp, ExecutionState, Generation, OccurrenceKind, OccurrenceRecord, OccurrenceRecordAdded,
+    Overlap, PauseSchedule, ResumeSchedule, Schedule, ScheduleAdded, TriggerSchedule,
 };
 
 /// Verbs of `schedule`.
@@ -79,6 +80,8 @@ pub(super) enum Verb {
         /// Schedule name.
         schedule: String,
     },
+    /// Show the schedules that run before and after this one, and the state of each in one run.
+    Chain(chain::Show),
     /// Show a schedule's next runs.
     Next {
         /// Schedule name.
@@ -144,6 +147,12 @@ pub(super) struct Trigger {
     reason: Option<String>,
 }
 
+/// The added fields of the schedule inside a response.
+#[derive(Default, serde::Deserialize)]
+struct Nested {
+    schedule: ScheduleAdded,
+}
+
 /// Reads a word of the API's vocabulary for clap.
 pub(super) fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_value(Value::from(text)).map_err(|e| e.to_string())
@@ -155,7 +164,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         Verb::Set(set) => define::set(*set, client, output).await?,
         Verb::Get { schedule } => {
             let answer = client.get_schedule(&schedule).await?;
-            output.answer(&answer, |s| show(s, output));
+            output.answer(&answer, |s| show(s, &answer.added(), output));
         }
         Verb::List(list) => self::list(list, client, output).await?,
         Verb::Delete {
@@ -170,7 +179,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         } => {
             let body = PauseSchedule { reason, until };
             let answer = client.pause_schedule(&schedule, &body).await?;
-            output.answer(&answer, |s| show(s, output));
+            output.answer(&answer, |s| show(s, &answer.added(), output));
         }
         Verb::Resume(resume) => self::resume(resume, client, output).await?,
         Verb::Trigger(trigger) => return self::trigger(trigger, client, output).await,
@@ -182,29 +191,8 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
             let answer = client.explain_schedule(&schedule).await?;
             output.answer(&answer, |e| explain::show(e, output));
         }
-        Verb::Next { schedule, count } => {
-            let answer = client.next_occurrences(&schedule, Some(count)).await?;
-            output.answer(&answer, |next| {
-                let rows: Vec<_> = next
-                    .occurrences
-                    .iter()
-                    .map(|o| {
-                        vec![
-                            shown(Some(o.nominal_at)),
-                            shown(Some(o.due_at)),
-                            o.local.clone(),
-                        ]
-                    })
-                    .collect();
-                output.table(&["NOMINAL", "DUE", "LOCAL"], &rows);
-                if next.exhausted {
-                    output.note("the rule has no further runs");
-                }
-                for warning in &next.warnings {
-                    output.note(&format!("warning: {}", warning.detail));
-                }
-            });
-        }
+        Verb::Chain(args) => chain::show(args, client, output).await?,
+        Verb::Next { schedule, count } => next(&schedule, count, client, output).await?,
         Verb::Occurrences { schedule, page } => {
             occurrences(&schedule, &page, client, output).await?
         }
@@ -213,6 +201,31 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
         }
     }
     Ok(Code::Ok)
+}
+
+async fn next(schedule: &str, count: u32, client: &Client, output: &Output) -> Result<(), Failure> {
+    let answer = client.next_occurrences(schedule, Some(count)).await?;
+    output.answer(&answer, |next| {
+        let rows: Vec<_> = next
+            .occurrences
+            .iter()
+            .map(|o| {
+                vec![
+                    shown(Some(o.nominal_at)),
+                    shown(Some(o.due_at)),
+                    o.local.clone(),
+                ]
+            })
+            .collect();
+        output.table(&["NOMINAL", "DUE", "LOCAL"], &rows);
+        if next.exhausted {
+            output.note("the rule has no further runs");
+        }
+        for warning in &next.warnings {
+            output.note(&format!("warning: {}", warning.detail));
+        }
+    });
+    Ok(())
 }
 
 async fn delete(
@@ -246,20 +259,20 @@ async fn list(list: ListArgs, client: &Client, output: &Output) -> Result<(), Fa
         async move { client.search_schedules(&filter, contains).await }
     };
     let headings = ["SCHEDULE", "STATE", "RULE", "ZONE", "QUEUE", "NEXT", "LAST"];
-    paging::list(&list.page, output, &headings, fetch, |s: &Schedule| {
+    let row = |s: &Schedule, added: &ScheduleAdded| {
         let status = s.status.clone().unwrap_or_default();
         let last = status.last.map_or("", |l| l.state.as_str());
         vec![
             s.schedule_id.clone().unwrap_or_default(),
             state(&status.state),
-            s.rule.in_short(),
+            chain::rule(&s.rule, added) + added.each.as_ref().map_or("", |_| " on every host"),
             s.rule.time_zone.clone().unwrap_or_default(),
             s.queue.clone().unwrap_or_default(),
             shown(status.next.map(|n| n.due_at)),
             last.to_owned(),
         ]
-    })
-    .await
+    };
+    paging::list_extended(&list.page, output, &headings, fetch, row).await
 }
 
 fn state(state: &punctual_wire::ScheduleState) -> String {
@@ -267,7 +280,7 @@ fn state(state: &punctual_wire::ScheduleState) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-fn show(schedule: &Schedule, output: &Output) {
+fn show(schedule: &Schedule, added: &ScheduleAdded, output: &Output) {
     let status = schedule.status.clone().unwrap_or_default();
     let paused = status
         .paused
@@ -282,7 +295,8 @@ fn show(schedule: &Schedule, output: &Output) {
         ),
         ("state", state(&status.state)),
         ("paused", paused.unwrap_or_default()),
-        ("rule", schedule.rule.in_short()),
+        ("rule", chain::rule(&schedule.rule, added)),
+        ("runs on", chain::hosts(added)),
         (
             "time zone",
             schedule.rule.time_zone.clone().unwrap_or_default(),
@@ -368,7 +382,7 @@ async fn resume(resume: Resume, client: &Client, output: &Output) -> Result<(), 
             "caught up"
         };
         output.line(&format!("{would} {}, skipped {}", r.caught_up, r.skipped));
-        show(&r.schedule, output);
+        show(&r.schedule, &answer.added::<Nested>().schedule, output);
     });
     Ok(())
 }
@@ -407,13 +421,21 @@ async fn occurrences(
             .await
     };
     let headings = ["NOMINAL", "OUTCOME", "COUNT", "EXECUTION", "UNTIL"];
-    paging::list(page, output, &headings, fetch, |o: &OccurrenceRecord| {
+    let row = |o: &OccurrenceRecord, added: &OccurrenceRecordAdded| {
         let outcome = match o.kind {
             OccurrenceKind::Execution => {
                 let by_hand = o.triggered_at.map_or("", |_| " (triggered manually)");
                 format!("{}{by_hand}", o.state.map_or("", ExecutionState::as_str))
             }
-            OccurrenceKind::Skipped => format!("skipped: {}", o.reason.as_deref().unwrap_or("?")),
+            OccurrenceKind::Skipped => {
+                let reason = added.parent_reason.as_ref().or(o.reason.as_ref());
+                let parent = added.parent.as_ref().map(|name| format!(" ({name})"));
+                format!(
+                    "skipped: {}{}",
+                    reason.map_or("?", String::as_str),
+                    parent.unwrap_or_default()
+                )
+            }
         };
         let at_least = if o.at_least { "≥" } else { "" };
         vec![
@@ -426,8 +448,8 @@ async fn occurrences(
                 .unwrap_or_default(),
             shown(o.to),
         ]
-    })
-    .await
+    };
+    paging::list_extended(page, output, &headings, fetch, row).await
 }
 
 async fn generations(
@@ -442,16 +464,16 @@ async fn generations(
             .await
     };
     let headings = ["GENERATION", "SINCE", "RULE", "ZONE", "KIND", "QUEUE"];
-    paging::list(page, output, &headings, fetch, |g: &Generation| {
+    let row = |g: &Generation, added: &Nested| {
         let schedule = &g.schedule;
         vec![
             g.generation.to_string(),
             shown(g.since),
-            schedule.rule.in_short(),
+            chain::rule(&schedule.rule, &added.schedule),
             schedule.rule.time_zone.clone().unwrap_or_default(),
             schedule.kind.clone().unwrap_or_default(),
             schedule.queue.clone().unwrap_or_default(),
         ]
-    })
-    .await
+    };
+    paging::list_extended(page, output, &headings, fetch, row).await
 }

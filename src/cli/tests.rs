@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::output::testing::captured;
 use super::*;
 
+mod batches;
 mod compare;
 mod explain;
 mod holds;

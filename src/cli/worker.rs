@@ -26,6 +26,8 @@ use punctual_client::worker::{self, Handler, Outcome, Settings, Shutdown, Summar
 #[command(after_help = "\
 The payload is the command's standard input; PUNCTUAL_EXECUTION_ID, _ATTEMPT, _FENCING_TOKEN, _NOMINAL_AT,
 _DUE_AT, _DEADLINE_AT, _QUEUE, _KIND, _TENANT and _SCHEDULE_ID are in its environment.
+Where they apply, so are PUNCTUAL_PARENTS (a JSON array with the result of each execution that it ran after),
+PUNCTUAL_BATCH_ID, PUNCTUAL_HOST and, for a batch's follow-up, PUNCTUAL_ENDED_BATCH (the batch as JSON).
 Exit code 0 means success, 75 requeues the job for later, and 65 fails it permanently. Any other code, or a signal, fails the attempt.
 With --run-payload-commands every code but 0 is a failure, as under cron.
 On SIGTERM or SIGINT the worker finishes its current jobs and exits. A second signal also stops the running commands.")]
@@ -48,7 +50,8 @@ pub(super) struct Run {
     /// Take only jobs of this kind (default: all kinds). Repeatable.
     #[arg(long = "kind", value_name = "KIND")]
     kinds: Vec<String>,
-    /// Worker label, matched against a job's --requires and --prefers. Repeatable.
+    /// Worker label, matched against a job's --requires and --prefers. Repeatable. The label `host` defaults to this
+    /// machine's name; `--label host=` keeps the worker out of schedules with --each host.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
     /// Worker id, which must be unique for each process start (default: host name, process id and a random suffix).
@@ -220,6 +223,13 @@ pub(super) async fn run(
             .announced()
             .map_err(|why| Failure::usage(format!("--users: {why}")))?;
         settings.labels.entry(USER_LABEL.into()).or_insert(users);
+    }
+    let has_room = settings.labels.len() < punctual_wire::limits::LABELS.longest();
+    if let Some(name) = worker::host_name().filter(|_| has_room) {
+        settings
+            .labels
+            .entry(worker::HOST_LABEL.into())
+            .or_insert(name);
     }
     // It outlives this call in the handler, so it has an output of its own.
     let watch = Watch {

@@ -297,6 +297,15 @@ impl<T> Answer<T> {
         serde_json::from_str::<Warned>(&self.text).map_or_else(|_| Vec::new(), |body| body.warnings)
     }
 
+    /// The fields that the response has beyond those of `T`, such as [`punctual_wire::ScheduleAdded`], or a
+    /// [`Page`](punctual_wire::Page) of them. They have their defaults if the server is older.
+    #[must_use]
+    pub fn added<A: DeserializeOwned + Default>(&self) -> A {
+        serde_json::from_str(&self.text)
+            .or_else(|_| lenient::read(&self.text).map(|(added, _unknown)| added))
+            .unwrap_or_default()
+    }
+
     /// Most fields have defaults, so any JSON object parses. This rejects one that lacks what Punctual always sends.
     pub(super) fn require(self, is_there: bool, what: &str) -> Result<Self, Error> {
         match is_there {

@@ -76,7 +76,7 @@ impl Leader {
                 id: response.header("x-leader-id").map(str::to_owned),
             })
         });
-        let has_failed = response.is_none_or(|it| matches!(it.status, 300..400 | 401 | 502..=504));
+        let has_failed = response.is_none_or(|it| matches!(it.status, 300..=399 | 401 | 502..=504));
         let mut state = self.state.lock();
         if has_failed || hint.is_some() {
             state.address.take_if(|address| *address == server);

@@ -49,6 +49,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+mod batches;
 mod batching;
 mod brakes;
 mod calendars;
@@ -84,6 +85,7 @@ mod token;
 mod transport;
 pub mod worker;
 
+pub use batches::{BatchFilter, ChainRun};
 pub use brakes::BrakeOf;
 pub use call::{Answer, Call, Method};
 pub use cluster::Backup;

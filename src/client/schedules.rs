@@ -23,11 +23,11 @@ pub enum PutCondition {
 }
 
 impl Client {
-    fn schedule_path(&self, schedule: &str, rest: &str) -> String {
+    pub(super) fn schedule_path(&self, schedule: &str, rest: &str) -> String {
         self.tenant_path(&format!("schedules/{}{rest}", segment(schedule)))
     }
 
-    /// Creates or replaces a schedule; `body` is a [`Schedule`] or JSON of that form.
+    /// Creates or replaces a schedule; `body` is a [`Schedule`], a [`punctual_wire::FullSchedule`] or JSON of that form.
     ///
     /// # Errors
     /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 412 `revision_mismatch` when
@@ -94,7 +94,8 @@ impl Client {
             .await
     }
 
-    /// Reads a schedule with its payload and its status.
+    /// Reads a schedule with its payload and its status. Its parents and its settings for every host are in
+    /// [`Answer::added`]; to write it back, join both in a [`punctual_wire::FullSchedule`].
     ///
     /// # Errors
     /// [`Error::Problem`]: 404 `schedule_not_found`.

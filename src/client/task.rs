@@ -175,13 +175,21 @@ impl<R> NewJob<R> {
         self
     }
 
+    /// The job as a submission, for example for [`Client::add_to_batch`].
+    ///
+    /// # Errors
+    /// [`Error::Settings`] when the arguments cannot be written as JSON.
+    pub fn into_submission(mut self) -> Result<SubmitExecution, Error> {
+        self.body.payload = self.payload?;
+        Ok(self.body)
+    }
+
     /// Submits the job. Concurrent submissions share batch requests.
     ///
     /// # Errors
     /// [`Error::Settings`] when the arguments cannot be written as JSON; otherwise as [`Client::submit_execution`].
-    pub async fn enqueue(mut self, client: &Client) -> Result<JobHandle<R>, Error> {
-        self.body.payload = self.payload?;
-        let id = client.submit_for_id(&self.body).await?;
+    pub async fn enqueue(self, client: &Client) -> Result<JobHandle<R>, Error> {
+        let id = client.submit_for_id(&self.into_submission()?).await?;
         Ok(JobHandle {
             client: client.clone(),
             id,

@@ -454,3 +454,18 @@ async fn it_speaks_http() {
     );
     assert!(request.contains("idempotency-key: ") && request.contains("application/json"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_keeps_the_parents_and_the_batch_of_each_lease() {
+    use worker::LeaseCalls;
+    let body = r#"{"server_time":"2027-01-01T00:00:00Z","leases":[
+        {"execution_id":"a"},
+        {"execution_id":"b","batch_id":"b1","parents":[{"execution_id":"p","state":"of_a_newer_server","result":1.10}]}
+    ],"accepts_logs":true}"#;
+    let (client, _) = client("a:1", [answer(200, body)]);
+    let claimed = client.claim_with_logs(punctual_wire::Claim::default(), Vec::new());
+    let added = claimed.await.unwrap().added;
+    assert!(added.accepts_logs && added.leases[0].parents.is_empty());
+    assert_eq!(added.leases[1].batch_id.as_deref(), Some("b1"));
+    assert_eq!(added.leases[1].parents[0].result.text(), "1.10");
+}

@@ -2,9 +2,11 @@
 
 use crate::occurrence::{brief, millis, shown};
 use crate::output::Output;
-use punctual_wire::{Attempt, Execution};
+use punctual_wire::{Attempt, Execution, ExecutionAdded};
 
-pub(super) fn show(e: &Execution, output: &Output) {
+pub(super) fn show(e: &Execution, added: &ExecutionAdded, output: &Output) {
+    let hosts = added.each.as_ref();
+    let hosts = hosts.map(|_| format!("see `punctual batch members {}`", e.execution_id));
     let cancel = e.cancel.as_ref().map(|c| {
         format!(
             "requested by {} at {} {}",
@@ -19,6 +21,13 @@ pub(super) fn show(e: &Execution, output: &Output) {
         ("waiting for", e.waiting_for.clone().unwrap_or_default()),
         ("why", e.final_reason.clone().unwrap_or_default()),
         ("schedule", e.schedule_id.clone().unwrap_or_default()),
+        ("batch", added.batch_id.clone().unwrap_or_default()),
+        (
+            "follows batch",
+            added.follow_up_of.clone().unwrap_or_default(),
+        ),
+        ("host", added.host.clone().unwrap_or_default()),
+        ("hosts", hosts.unwrap_or_default()),
         ("kind", e.kind.clone()),
         ("queue", e.queue.clone()),
         ("payload", e.payload.as_ref().map(brief).unwrap_or_default()),

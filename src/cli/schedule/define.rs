@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::Value;
 
+use super::chain::{self, ChainArgs, HOST_FIELDS, PARENT_FIELDS};
 use crate::args::pair;
 use crate::body::{Body, PayloadArgs};
 use crate::changes;
@@ -18,7 +19,7 @@ use crate::occurrence::{RuleArgs, shown};
 use crate::output::Output;
 use crate::settings;
 use punctual_client::{Answer, Client, Error, PutCondition};
-use punctual_wire::Schedule;
+use punctual_wire::{Schedule, ScheduleAdded};
 
 /// What `schedule put` is given.
 #[derive(Debug, Args)]
@@ -27,6 +28,8 @@ Examples:
   punctual schedule put nightly --cron '0 2 * * *' --time-zone Europe/Berlin --queue reports --payload '{\"kind\": \"sales\"}'
   punctual schedule put ping --every 1m --get https://example.com/health
   punctual schedule put reminder --at 2027-03-01T09:00:00Z --queue mail --payload '{\"to\": \"ann@example.com\"}'
+  punctual schedule put report --after-schedule extract --after-schedule clean
+  punctual schedule put rotate-logs --cron '0 3 * * *' --each host --requires role=web --max-parallel 2
   punctual schedule get nightly -o json > nightly.json; punctual schedule put copy --file nightly.json")]
 pub(crate) struct Put {
     /// Schedule name: lowercase letters, digits, '.', '_' and '-'.
@@ -110,14 +113,29 @@ struct Fields {
     /// Time limit for one attempt.
     #[arg(long, value_name = "DURATION")]
     attempt_timeout: Option<String>,
+    /// How long a run may wait for a worker before it expires. With --each host, the host then counts as missed (default
+    /// there: 5m).
+    #[arg(long, value_name = "DURATION")]
+    start_timeout: Option<String>,
     /// Add a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
+    #[command(flatten)]
+    chain: ChainArgs,
 }
 
 impl Fields {
     fn lay_over(self, body: &mut Body) -> Result<(), Failure> {
+        // Parents and a time rule exclude each other, and a flag overrides the file.
+        if self.chain.has_parents() {
+            body.remove("rule");
+        } else if self.rule.has_kind() {
+            for name in PARENT_FIELDS {
+                body.remove(name);
+            }
+        }
         self.rule.lay_over(body);
+        self.chain.lay_over(body);
         body.set("kind", self.kind);
         body.set("queue", self.queue);
         body.set_json("payload", self.payload.read()?);
@@ -130,6 +148,7 @@ impl Fields {
         body.set_in("misfire", "policy", self.misfire);
         body.set_in("overlap", "policy", self.overlap);
         body.set_in("timeouts", "attempt", self.attempt_timeout);
+        body.set_in("timeouts", "start", self.start_timeout);
         body.add_pairs("labels", &self.labels);
         Ok(())
     }
@@ -139,9 +158,9 @@ pub(super) async fn put(put: Put, client: &Client, output: &Output) -> Result<()
     put.fields.http.must_be_whole()?;
     let mut body = Body::from_file(put.file.as_deref())?;
     put.fields.lay_over(&mut body)?;
-    if !body.has("rule") {
+    if !body.has("rule") && !body.has("after_schedules") {
         return Err(Failure::usage(
-            "the schedule does not say when to run; pass --cron, --every or --at, or a file with a \"rule\"; to change part of an existing schedule, use `schedule set`",
+            "the schedule does not say when to run; pass --cron, --every, --at or --after-schedule, or a file with a \"rule\"; to change part of an existing schedule, use `schedule set`",
         ));
     }
     let condition = match put.if_revision {
@@ -149,7 +168,7 @@ pub(super) async fn put(put: Put, client: &Client, output: &Output) -> Result<()
         None if put.create_only => PutCondition::Absent,
         None => PutCondition::None,
     };
-    let before = before(&put.schedule, client, output).await?;
+    let before = before(&put.schedule, !output.is_json(), client).await?;
     let answer = client
         .put_schedule(&put.schedule, &body, &condition, put.dry_run)
         .await?;
@@ -161,7 +180,11 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
     let mut patch = Body::from_file(set.file.as_deref())?;
     let displaced = set.fields.rule.displaced();
     let by_call = set.fields.http.displaced();
+    let (gains_parents, gains_times) = (set.fields.chain.has_parents(), set.fields.rule.has_kind());
     set.fields.lay_over(&mut patch)?;
+    if gains_parents && !patch.has("rule") {
+        patch.set("rule", Some(Value::Null));
+    }
     for name in displaced {
         patch.set_in("rule", name, Some(Value::Null));
     }
@@ -174,7 +197,15 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
             "nothing to change; name a field, such as --cron '0 3 * * *' or --unset rule.end_at",
         ));
     }
-    let before = before(&set.schedule, client, output).await?;
+    let before = before(&set.schedule, !output.is_json() || gains_times, client).await?;
+    // Only if it has parents, because an older server rejects even the removal of a field that it does not know.
+    let added: ScheduleAdded = before.as_ref().map(Answer::added).unwrap_or_default();
+    let loses_parents = gains_times && added.after_schedules.is_some();
+    let loses_hosts = set.unset.iter().any(|field| field == "each");
+    let parents = PARENT_FIELDS.iter().filter(|_| loses_parents);
+    for name in parents.chain(HOST_FIELDS.iter().filter(|_| loses_hosts)) {
+        patch.set(name, Some(Value::Null));
+    }
     let revision = set.if_revision.as_deref();
     let answer = client
         .patch_schedule(&set.schedule, &patch, revision, set.dry_run)
@@ -187,10 +218,10 @@ pub(super) async fn set(set: Set, client: &Client, output: &Output) -> Result<()
 /// The schedule as it is ahead of a write, to show people what that changed.
 async fn before(
     schedule: &str,
+    is_needed: bool,
     client: &Client,
-    output: &Output,
 ) -> Result<Option<Answer<Schedule>>, Error> {
-    if output.is_json() {
+    if !is_needed {
         return Ok(None);
     }
     match client.get_schedule(schedule).await {
@@ -255,6 +286,10 @@ fn show_next(answer: &Answer<Schedule>, schedule: &Schedule, output: &Output) {
             shown(Some(next.nominal_at)),
             next.local
         ));
+    }
+    let added: ScheduleAdded = answer.added();
+    if added.after_schedules.is_some() {
+        output.line(&format!("runs {}", chain::rule(&schedule.rule, &added)));
     }
     for warning in &status.warnings {
         output.note(&format!("warning: {}", warning.detail));

@@ -77,7 +77,8 @@ impl LeaseCalls for Client {
             let is_whole = answer.value.server_time.is_some()
                 && answer.value.reports.len() == claim.reports.len();
             let answer = answer.require(is_whole, "the result of the claim")?;
-            Ok(Extended::new(answer.value, added_to_claim(&answer.text)))
+            let added = added_to_claim(&answer);
+            Ok(Extended::new(answer.value, added))
         })
     }
 
@@ -118,14 +119,16 @@ impl LeaseCalls for Client {
     }
 }
 
-/// Payloads keep their text, which a flattened [`Extended`] cannot do. So the added field is read apart, in the usual case
+/// Payloads keep their text, which a flattened [`Extended`] cannot do. So the added fields are read apart, in the usual case
 /// without parsing the response again.
-fn added_to_claim(response: &str) -> ClaimResultAdded {
-    let mut added = ClaimResultAdded::default();
-    added.accepts_logs = response.ends_with(r#","accepts_logs":true}"#);
-    if !added.accepts_logs && response.contains("accepts_logs") {
-        return serde_json::from_str(response).unwrap_or_default();
+fn added_to_claim(answer: &Answer<ClaimResult>) -> ClaimResultAdded {
+    // A follow-up's `batch` has a `batch_id` too, and so has every lease with a `host`.
+    let has_links = [r#""parents""#, r#""batch_id""#].map(|name| answer.text.contains(name));
+    if has_links.contains(&true) || !answer.text.ends_with(r#","accepts_logs":true}"#) {
+        return answer.added();
     }
+    let mut added = ClaimResultAdded::default();
+    added.accepts_logs = true;
     added
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::log::Buffer;
-use punctual_wire::{Instant as ServerTime, Json, Lease, LeaseRef, RenewItem};
+use punctual_wire::{Instant as ServerTime, Json, Lease, LeaseAdded, LeaseRef, RenewItem};
 
 /// Why a handler should stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +80,7 @@ struct State {
 /// One lease.
 pub(super) struct Held {
     lease: Lease,
+    pub(super) added: LeaseAdded,
     reference: LeaseRef,
     stop_grace: Duration,
     /// Most time between the notice and the end that a time limit makes.
@@ -119,6 +120,7 @@ impl Held {
         Self {
             reference: lease.reference(),
             lease,
+            added: LeaseAdded::default(),
             stop_grace,
             // A tenth: most of the time is for the work.
             limit_notice: limit.unwrap_or_default() / 10,

@@ -70,7 +70,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::{Error, random_id};
-use punctual_wire::{Json, Lease, WorkerError, limits};
+use punctual_wire::{Batch, Json, Lease, ParentResult, WorkerError, limits};
 
 mod attempt;
 mod calls;
@@ -90,6 +90,9 @@ pub use log::{LogWriter, log_writer};
 
 /// Longest result that is kept, in bytes of JSON.
 pub const RESULT_MAX: usize = limits::RESULT_BYTES.longest();
+
+/// The worker label that names its machine. A schedule with `each: host` runs once for each of its values.
+pub const HOST_LABEL: &str = "host";
 
 /// What a worker is told.
 #[derive(Clone, Debug)]
@@ -132,12 +135,17 @@ impl Settings {
     }
 }
 
+/// This machine's name, which suits [`HOST_LABEL`].
+#[must_use]
+pub fn host_name() -> Option<String> {
+    let system = nix::sys::utsname::uname().ok()?;
+    Some(system.nodename().to_string_lossy().into_owned()).filter(|name| !name.is_empty())
+}
+
 /// Host name, process id and random bits: for people to recognise, and unique per process start.
 #[must_use]
 pub fn fresh_worker_id() -> String {
-    let name = nix::sys::utsname::uname()
-        .map(|u| u.nodename().to_string_lossy().into_owned())
-        .unwrap_or_default();
+    let name = host_name().unwrap_or_default();
     let mut host: String = name
         .chars()
         .filter(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
@@ -196,6 +204,30 @@ impl Work {
     /// What in the payload does not fit the type.
     pub fn payload<'a, T: serde::Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
         self.lease().payload.parse()
+    }
+
+    /// The executions that this one ran after, with their results: the runs of its schedule's parents, or those in its `after`.
+    #[must_use]
+    pub fn parents(&self) -> &[ParentResult] {
+        &self.held.added.parents
+    }
+
+    /// The batch that the job is a member of. The job can add to it with [`Client::add_to_batch`](crate::Client::add_to_batch).
+    #[must_use]
+    pub fn batch_id(&self) -> Option<&str> {
+        self.held.added.batch_id.as_deref()
+    }
+
+    /// If the job is a follow-up: the batch that has ended.
+    #[must_use]
+    pub fn ended_batch(&self) -> Option<&Batch> {
+        self.held.added.batch.as_deref()
+    }
+
+    /// The host that the job is for, if its schedule runs on every host.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        self.held.added.host.as_deref()
     }
 
     /// Sends progress along with the next renewal; a worker that takes over finds it in its lease. A value over 16 KiB is

@@ -261,8 +261,8 @@ impl<H: Handler> Loop<H> {
 
     fn on_claim(&mut self, (sent, reports, answer): (Instant, Sent, Result<Claimed, Error>)) {
         let now = Instant::now();
-        let (answer, accepts_logs) = match answer {
-            Ok(answer) => (answer.base, answer.added.accepts_logs),
+        let (answer, added) = match answer {
+            Ok(answer) => (answer.base, answer.added),
             Err(error) => return self.on_claim_failed(reports, error, now),
         };
         self.claim_backoff.reset();
@@ -275,13 +275,16 @@ impl<H: Handler> Loop<H> {
         if u32::try_from(answer.leases.len()) == Ok(self.asked) {
             self.prefetch.claim_filled(now - sent);
         }
+        let mut links = added.leases.into_iter();
         for lease in answer.leases {
             let grace = self.settings.stop_grace;
-            let held = Arc::new(Held::new(lease, sent, answer.server_time, grace));
+            let mut held = Held::new(lease, sent, answer.server_time, grace);
+            held.added = links.next().unwrap_or_default();
+            let held = Arc::new(held);
             if !self.table.insert(Arc::clone(&held)) {
                 continue;
             }
-            if accepts_logs {
+            if added.accepts_logs {
                 held.log().open(Arc::clone(&self.table.logged));
             }
             self.summary.claimed += 1;

@@ -30,6 +30,7 @@ use punctual_wire::{Json, WorkerError};
 mod child;
 mod command;
 mod guardian;
+mod links;
 mod mail;
 mod tail;
 mod user;
@@ -142,10 +143,11 @@ impl ProcessHandler {
 
 impl Handler for ProcessHandler {
     async fn run(&self, work: Work) -> Outcome {
-        let command = match command::for_lease(&self.source, work.lease()) {
+        let mut command = match command::for_lease(&self.source, work.lease()) {
             Ok(command) => command,
             Err(reason) => return Outcome::fail_for_good("Payload", reason),
         };
+        command.env.extend(links::variables(&work.held.added));
         let began = tokio::time::Instant::now();
         let ending = match &self.source {
             Source::Payload(cron) if !cron.mail_with.is_empty() => {

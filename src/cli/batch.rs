@@ -1,0 +1,211 @@
+//! `punctual batch …`
+
+mod add;
+mod show;
+
+use clap::{Args, Subcommand};
+
+use super::args::pair;
+use super::body::Body;
+use super::exit::Code;
+use super::failure::Failure;
+use super::output::Output;
+use super::paging::PageArgs;
+use punctual_client::Client;
+use punctual_wire::{Cancel, CancelMode, Json};
+
+/// Verbs of `batch`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Create an empty batch and print its id. Add jobs to it, then seal it.
+    Create(Box<Create>),
+    /// Submit one or many jobs as members of a batch.
+    Add(Box<add::Add>),
+    /// Mark a batch as complete, so that it ends when its last job does. Afterwards only its own jobs can add to it.
+    #[command(after_help = WATCH)]
+    Seal(Watched),
+    /// Show a batch's progress and follow-ups.
+    #[command(after_help = WATCH)]
+    Get(Watched),
+    /// List batches, newest first.
+    List(List),
+    /// List a batch's jobs, or the hosts of a schedule's run with --each host.
+    Members {
+        /// Batch id.
+        batch: String,
+        /// Filter by state: open, succeeded, failed or cancelled, and for hosts also pending, missed or not_run. Separate
+        /// several with commas.
+        #[arg(long)]
+        state: Option<String>,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Cancel a batch's unfinished jobs. Its follow-ups do not run.
+    Cancel {
+        /// Batch id.
+        batch: String,
+        /// Revoke the leases of running jobs immediately instead of asking their workers to stop.
+        #[arg(long)]
+        now: bool,
+        /// Reason, recorded in the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+    /// Run a batch's failed jobs again. A follow-up that has already run does not run again.
+    Retry {
+        /// Batch id.
+        batch: String,
+        /// Reason, recorded in the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+}
+
+const WATCH: &str = "With --watch, it shows a progress bar until the batch ends, and exits with 0 only if the batch succeeded.";
+
+impl Verb {
+    /// Whether `--watch` follows the batch to its end, instead of repeating the command.
+    pub(super) const fn follows_when_watched(&self) -> bool {
+        matches!(self, Self::Get(_) | Self::Seal(_))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Watched {
+    /// Batch id.
+    batch: String,
+    #[arg(from_global)]
+    watch: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A follow-up is a job kind, or a whole job as JSON. Each follow-up is submitted at most once.
+
+Examples:
+  batch=$(punctual batch create --queue images --on-success publish --on-failure '{\"kind\": \"alert\", \"queue\": \"ops\"}')
+  punctual batch add $batch --kind resize --payload-lines images.jsonl
+  punctual batch seal $batch --watch")]
+pub(super) struct Create {
+    /// Default queue of the batch's jobs and follow-ups.
+    #[arg(long)]
+    queue: Option<String>,
+    /// Follow-up job to run when all jobs have succeeded.
+    #[arg(long, value_name = "JOB", value_parser = follow_up)]
+    on_success: Option<Json>,
+    /// Follow-up job to run when all jobs have ended and some did not succeed, or the batch expired.
+    #[arg(long, value_name = "JOB", value_parser = follow_up)]
+    on_failure: Option<Json>,
+    /// Follow-up job to run when the batch ends, unless it was cancelled.
+    #[arg(long, value_name = "JOB", value_parser = follow_up)]
+    on_end: Option<Json>,
+    /// The batch expires unless it is sealed within this time (default: 1d).
+    #[arg(long, value_name = "DURATION")]
+    expires_after: Option<String>,
+    /// Free-text description.
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+    /// Add a label. Repeatable.
+    #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
+    labels: Vec<(String, String)>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct List {
+    /// Filter by state: open (not sealed yet), running, succeeded, failed, cancelled or expired. Separate several with commas.
+    #[arg(long)]
+    state: Option<String>,
+    /// Only the runs of this schedule, which has --each host.
+    #[arg(long)]
+    schedule: Option<String>,
+    /// Filter by label.
+    #[arg(long, value_name = "NAME=VALUE")]
+    label: Option<String>,
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+/// Reads a job kind, or a submission in JSON, for clap.
+fn follow_up(text: &str) -> Result<Json, String> {
+    let json = match text.trim_start().starts_with('{') {
+        true => text.to_owned(),
+        false => serde_json::json!({ "kind": text }).to_string(),
+    };
+    Json::from_text(json).map_err(|why| format!("not valid JSON: {why}"))
+}
+
+pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+    match verb {
+        Verb::Create(create) => self::create(*create, client, output).await?,
+        Verb::Add(add) => return add::run(*add, client, output).await,
+        Verb::Seal(Watched { batch, watch }) => {
+            let answer = client.seal_batch(&batch).await?;
+            if watch {
+                return show::watch(answer, client, output).await;
+            }
+            output.answer(&answer, |it| {
+                output.line(&format!("sealed {batch}: {}", show::progress(&it.counts)));
+            });
+        }
+        Verb::Get(Watched { batch, watch }) => {
+            let answer = client.get_batch(&batch).await?;
+            if watch {
+                return show::watch(answer, client, output).await;
+            }
+            output.answer(&answer, |it| show::one(it, output));
+        }
+        Verb::List(list) => show::list(&list, client, output).await?,
+        Verb::Members { batch, state, page } => {
+            show::members(&batch, state.as_deref(), &page, client, output).await?;
+        }
+        Verb::Cancel { batch, now, reason } => {
+            let mode = now.then_some(CancelMode::Now);
+            let body = Cancel { mode, reason };
+            let answer = client.cancel_batch(&batch, &body).await?;
+            output.answer(&answer, |it| match it.ended_at {
+                Some(_) => output.line(&format!("batch {batch} is cancelled")),
+                None => started("cancelling the unfinished jobs of", &batch, output),
+            });
+        }
+        Verb::Retry { batch, reason } => {
+            let answer = client.retry_batch(&batch, reason.as_deref()).await?;
+            output.answer(&answer, |it| match answer.outcome.as_deref() {
+                Some("unchanged") => output.line(&format!("batch {batch} has no failed jobs")),
+                Some("existing") => {
+                    started("this run was already retried as", &it.batch_id, output)
+                }
+                _ if it.batch_id != batch => {
+                    started(
+                        "retrying the hosts that did not succeed as",
+                        &it.batch_id,
+                        output,
+                    );
+                }
+                _ => started("retrying the failed jobs of", &batch, output),
+            });
+        }
+    }
+    Ok(Code::Ok)
+}
+
+fn started(what: &str, batch: &str, output: &Output) {
+    output.line(&format!("{what} batch {batch}"));
+    output.note(&format!(
+        "to see its progress: punctual batch get {batch} --watch"
+    ));
+}
+
+async fn create(create: Create, client: &Client, output: &Output) -> Result<(), Failure> {
+    let mut body = Body::default();
+    body.set("queue", create.queue);
+    body.set("description", create.description);
+    body.set("expires_after", create.expires_after);
+    body.set_json("on_success", create.on_success);
+    body.set_json("on_failure", create.on_failure);
+    body.set_json("on_end", create.on_end);
+    body.add_pairs("labels", &create.labels);
+    let answer = client.create_batch(&body).await?;
+    // Only the id goes to standard output, so that a script can capture it.
+    output.answer(&answer, |batch| output.line(&batch.batch_id));
+    Ok(())
+}

@@ -1,0 +1,56 @@
+//! `punctual host …`
+
+use clap::Subcommand;
+
+use super::exit::Code;
+use super::failure::Failure;
+use super::occurrence::shown;
+use super::output::Output;
+use super::paging::{self, PageArgs};
+use punctual_client::Client;
+use punctual_client::worker::HOST_LABEL;
+use punctual_wire::Host;
+
+/// Verbs of `host`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// List the known hosts. A host is a value of the worker label `host`, which `punctual worker` sets to its machine's name.
+    List(PageArgs),
+    /// Forget a host that is gone, so that later runs do not report it as missed. Stop its workers first, or it comes back.
+    Retire {
+        /// Host name, as shown by `host list`.
+        host: String,
+        /// Reason, recorded in the audit log.
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+    },
+}
+
+pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<Code, Failure> {
+    match verb {
+        Verb::List(page) => {
+            let fetch = |size, cursor: Option<String>| async move {
+                client.list_hosts(Some(size), cursor.as_deref()).await
+            };
+            let headings = ["HOST", "QUEUES", "LABELS", "LAST SEEN", "FORGOTTEN AT"];
+            paging::list(&page, output, &headings, fetch, row).await?;
+        }
+        Verb::Retire { host, reason } => {
+            let answer = client.retire_host(&host, reason.as_deref()).await?;
+            output.answer(&answer, |_| output.line(&format!("retired host {host}")));
+        }
+    }
+    Ok(Code::Ok)
+}
+
+fn row(host: &Host) -> Vec<String> {
+    let labels = host.labels.iter().filter(|(name, _)| *name != HOST_LABEL);
+    let labels: Vec<_> = labels.map(|(k, v)| format!("{k}={v}")).collect();
+    vec![
+        host.host.clone(),
+        host.queues.join(","),
+        labels.join(" "),
+        shown(host.last_seen_at),
+        shown(host.forget_at),
+    ]
+}

@@ -1,0 +1,195 @@
+//! Requests about batches (groups of executions with counters and follow-ups), chains of schedules, and hosts.
+
+use serde::Serialize;
+
+use super::lists::paged;
+use super::{Answer, Call, Client, Error, Method, segment};
+use punctual_wire::{Batch, BatchMember, Cancel, Chain, Host, Instant, KeyedResults, Page};
+
+/// Which batches a list shows.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct BatchFilter {
+    /// A state, or several separated by commas.
+    pub state: Option<String>,
+    /// Only the runs of this schedule on every host.
+    pub schedule: Option<String>,
+    /// Only batches with this label: `name=value`, or `name` for any value.
+    pub label: Option<String>,
+    /// Maximum number of items in the page, 1 to 1,000; `None`: the server's default.
+    pub page_size: Option<u32>,
+    /// The previous page's `next_cursor`; `None`: the first page.
+    pub cursor: Option<String>,
+}
+
+/// Which run of a chain of schedules to show.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub enum ChainRun {
+    /// The latest run of the chain's first schedule.
+    #[default]
+    Latest,
+    /// The run for this nominal time.
+    At(Instant),
+    /// The run that this execution belongs to.
+    Of(String),
+}
+
+#[derive(Serialize)]
+struct Additions<'a, B> {
+    items: &'a [B],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    added_by: Option<&'a str>,
+}
+
+impl Client {
+    fn batch_path(&self, batch: &str, rest: &str) -> String {
+        self.tenant_path(&format!("batches/{}{rest}", segment(batch)))
+    }
+
+    async fn batch_call(&self, call: Call) -> Result<Answer<Batch>, Error> {
+        let answer: Answer<Batch> = self.call(call).await?;
+        let has_id = !answer.value.batch_id.is_empty();
+        answer.require(has_id, "a batch id")
+    }
+
+    /// Creates an empty batch; `body` is a [`punctual_wire::CreateBatch`] or JSON of that form. Add its members with
+    /// [`Client::add_to_batch`], then call [`Client::seal_batch`].
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 422 `invalid_request` with the place of each mistake; 429 `quota_exceeded`.
+    pub async fn create_batch<B: Serialize + ?Sized + Sync>(
+        &self,
+        body: &B,
+    ) -> Result<Answer<Batch>, Error> {
+        let call = Self::with_body(Method::Post, self.tenant_path("batches"), body)?;
+        self.batch_call(call).await
+    }
+
+    /// Submits up to 1,000 executions as members of a batch. Each is accepted or rejected on its own, and the results are in
+    /// the same order. A job adds to its own sealed batch by passing its execution id as `added_by`.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed`. A rejected item says so in its own result.
+    pub async fn add_to_batch<B: Serialize + Sync>(
+        &self,
+        batch: &str,
+        items: &[B],
+        added_by: Option<&str>,
+    ) -> Result<Answer<KeyedResults>, Error> {
+        let body = Additions { items, added_by };
+        let call = Self::with_body(Method::Post, self.batch_path(batch, ":add"), &body)?;
+        let results: Answer<KeyedResults> = self.call(call).await?;
+        let is_whole = results.value.items.len() == items.len();
+        results.require(is_whole, "a result for each item")
+    }
+
+    /// Marks a batch as complete, so that it ends when its last member does.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed` if it expired or was cancelled.
+    pub async fn seal_batch(&self, batch: &str) -> Result<Answer<Batch>, Error> {
+        self.batch_call(Call::new(Method::Post, self.batch_path(batch, ":seal")))
+            .await
+    }
+
+    /// Starts to cancel a batch's unfinished members. Its follow-ups do not run.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed` if it has ended.
+    pub async fn cancel_batch(&self, batch: &str, body: &Cancel) -> Result<Answer<Batch>, Error> {
+        let call = Self::with_body(Method::Post, self.batch_path(batch, ":cancel"), body)?;
+        self.batch_call(call).await
+    }
+
+    /// Starts to run a batch's failed members again. For a run on every host, the response is a new batch with another id.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `batch_not_found`; 409 `batch_closed` if it was cancelled.
+    pub async fn retry_batch(
+        &self,
+        batch: &str,
+        reason: Option<&str>,
+    ) -> Result<Answer<Batch>, Error> {
+        let call = Call::new(Method::Post, self.batch_path(batch, ":retry"));
+        self.batch_call(call.query("reason", reason)).await
+    }
+
+    /// Reads a batch with its counts. It has ended when `ended_at` is set.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `batch_not_found`.
+    pub async fn get_batch(&self, batch: &str) -> Result<Answer<Batch>, Error> {
+        self.batch_call(Call::new(Method::Get, self.batch_path(batch, "")))
+            .await
+    }
+
+    /// One page of batches, newest first. A page may be empty and still have a cursor.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 400 `invalid_parameter` or `invalid_cursor`.
+    pub async fn list_batches(&self, filter: &BatchFilter) -> Result<Answer<Page<Batch>>, Error> {
+        let path = self.tenant_path("batches");
+        let call = paged(path, filter.page_size, filter.cursor.as_deref())
+            .query("state", filter.state.as_deref())
+            .query("schedule", filter.schedule.as_deref())
+            .query("label", filter.label.as_deref());
+        self.call(call).await
+    }
+
+    /// One page of a batch's members. `state` is a state, or several separated by commas.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `batch_not_found`.
+    pub async fn list_batch_members(
+        &self,
+        batch: &str,
+        state: Option<&str>,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<BatchMember>>, Error> {
+        let call = paged(self.batch_path(batch, "/members"), page_size, cursor);
+        self.call(call.query("state", state)).await
+    }
+
+    /// The schedules that are connected to `schedule` by `after_schedules`, with their states in one run.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `schedule_not_found`.
+    pub async fn get_chain(&self, schedule: &str, run: &ChainRun) -> Result<Answer<Chain>, Error> {
+        let call = Call::new(Method::Get, self.schedule_path(schedule, "/chain"));
+        let call = match run {
+            ChainRun::Latest => call,
+            ChainRun::At(at) => call.query("nominal_at", Some(at)),
+            ChainRun::Of(execution) => call.query("execution", Some(execution)),
+        };
+        self.call(call).await
+    }
+
+    /// One page of the known hosts, by name. A host is a value of the worker label `host`.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub async fn list_hosts(
+        &self,
+        page_size: Option<u32>,
+        cursor: Option<&str>,
+    ) -> Result<Answer<Page<Host>>, Error> {
+        self.call(paged(self.tenant_path("hosts"), page_size, cursor))
+            .await
+    }
+
+    /// Forgets a host, so that later runs on every host leave it out. A worker that still runs there brings it back.
+    ///
+    /// # Errors
+    /// [`Error::Problem`]: 404 `host_not_found`.
+    pub async fn retire_host(
+        &self,
+        host: &str,
+        reason: Option<&str>,
+    ) -> Result<Answer<serde_json::Value>, Error> {
+        let path = self.tenant_path(&format!("hosts/{}", segment(host)));
+        self.call(Call::new(Method::Delete, path).query("reason", reason))
+            .await
+    }
+}

@@ -1,0 +1,56 @@
+//! Environment variables that tell a command about its parents, its batch and its host.
+
+use punctual_wire::{Json, LeaseAdded, ParentResult};
+
+/// Linux cannot start a program with a variable of 128 KiB or more.
+const PARENTS_BYTES: usize = 120 << 10;
+
+/// A value that does not exist is not set.
+pub(super) fn variables(added: &LeaseAdded) -> impl Iterator<Item = (String, String)> {
+    let batch = added.batch.as_ref();
+    let batch = batch.and_then(|batch| serde_json::to_string(batch).ok());
+    let pairs = [
+        ("PUNCTUAL_PARENTS", parents(added.parents.clone())),
+        ("PUNCTUAL_BATCH_ID", added.batch_id.clone()),
+        ("PUNCTUAL_HOST", added.host.clone()),
+        ("PUNCTUAL_ENDED_BATCH", batch),
+    ];
+    let pairs = pairs.into_iter();
+    pairs.filter_map(|(name, value)| Some((name.to_owned(), value?)))
+}
+
+/// The parents as JSON. The largest results are left out until it fits, and marked as `truncated`.
+fn parents(mut parents: Vec<ParentResult>) -> Option<String> {
+    while !parents.is_empty() {
+        let text = serde_json::to_string(&parents).ok()?;
+        if text.len() <= PARENTS_BYTES {
+            return Some(text);
+        }
+        let with_result = parents.iter_mut().filter(|it| !it.result.is_null());
+        let largest = with_result.max_by_key(|it| it.result.text().len())?;
+        (largest.result, largest.truncated) = (Json::null(), true);
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_that_would_keep_the_command_from_starting_are_left_out() {
+        let parent = |bytes: usize| {
+            let mut parent = ParentResult::default();
+            parent.result = Json::from_value(&"x".repeat(bytes)).unwrap();
+            parent
+        };
+        let text = parents(vec![parent(60_000), parent(64_000), parent(3)]).unwrap();
+        let read: Vec<ParentResult> = serde_json::from_str(&text).unwrap();
+        let kept = read.iter().map(|it| (it.truncated, it.result.text().len()));
+        assert_eq!(
+            Vec::from_iter(kept),
+            [(false, 60_002), (true, 4), (false, 5)]
+        );
+        assert_eq!(variables(&LeaseAdded::default()).count(), 0);
+    }
+}
