@@ -2,17 +2,18 @@
 import assert from 'node:assert/strict';
 
 // Returns the pages that are worth looking at afterwards.
-export async function chainsAndBatches({ base, headers, visitor, says, press, token }) {
-  async function send(method, path, body = {}) {
-    const response = await fetch(`${base}/v1/${path}`, { method, headers: { ...headers, 'content-type': 'application/json' }, body: JSON.stringify(body) });
+export async function chainsAndBatches({ base, headers, punctual, visitor, says, press, token }) {
+  async function send(method, path, body = {}, auth = headers) {
+    const response = await fetch(`${base}/v1/${path}`, { method, headers: { ...auth, 'content-type': 'application/json' }, body: JSON.stringify(body) });
     assert(response.ok, await response.clone().text());
     return response.json();
   }
   const billing = (method, path, body) => send(method, `tenants/billing/${path}`, body);
-  const claim = (host, wait_ms) => send('POST', 'queues/fleet/leases:claim', { worker_id: host, wait_ms, tenants: ['billing'], labels: { host, role: 'web' } });
+  const worker = { authorization: `Bearer ${punctual('token', 'create', 'fleet', '--role', 'worker', '--for-tenant', 'billing')}` };
+  const claim = (host, wait_ms) => send('POST', 'queues/fleet/leases:claim', { worker_id: host, wait_ms, labels: { host, role: 'web' } }, worker);
   async function work(host, verb) {
     const [{ execution_id, attempt, fencing_token }] = (await claim(host, 30_000)).leases;
-    await send('POST', `leases:${verb}`, { worker_id: host, leases: [{ execution_id, attempt, fencing_token }] });
+    await send('POST', `leases:${verb}`, { worker_id: host, leases: [{ execution_id, attempt, fencing_token }] }, worker);
   }
   const page = await visitor({ javaScriptEnabled: false }, token);
   async function reloadUntil(path, text) {

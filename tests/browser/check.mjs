@@ -231,7 +231,7 @@ Object.assign(pages, await tenants({ punctual, visitor, says, press, pictures })
 
 const token = punctual('token', 'create', 'on-call', '--role', 'operator', '--role', 'producer', '--for-tenant', 'billing', '--payloads');
 await dailyWork({ base, visitor, says, press, token });
-const batchPages = await chainsAndBatches({ base, headers, visitor, says, press, token });
+const batchPages = await chainsAndBatches({ base, headers, punctual, visitor, says, press, token });
 Object.assign(pages, batchPages);
 const incident = await startIncident({ api, punctual, nodes, node, visitor, says, press, token });
 pages.running = incident.path;

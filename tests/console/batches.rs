@@ -34,12 +34,13 @@ impl Browser {
     }
 }
 
-/// Claims one job as a worker of `billing` on `host`, and reports it with `verb`. Returns the execution's id.
-fn work(teams: &Teams, host: &str, verb: &str) -> String {
-    let claim = json!({"worker_id": "w", "wait_ms": 30_000, "tenants": ["billing"], "labels": {"host": host}});
-    let lease = &teams.api("POST", "queues/pay/leases:claim", &claim)["leases"][0];
+/// Claims one job as a worker on `host`, and reports it with `verb`. Returns the execution's id.
+fn work(teams: &Teams, token: &str, host: &str, verb: &str) -> String {
+    let claim = json!({"worker_id": "w", "wait_ms": 30_000, "labels": {"host": host}});
+    let lease = &teams.api_as(token, "POST", "queues/pay/leases:claim", &claim)["leases"][0];
     let item = json!({"execution_id": lease["execution_id"], "attempt": 1, "fencing_token": lease["fencing_token"]});
-    teams.api(
+    teams.api_as(
+        token,
         "POST",
         &format!("leases:{verb}"),
         &json!({"worker_id": "w", "leases": [item]}),
@@ -83,13 +84,14 @@ fn a_chain_is_created_with_the_form_and_drawn_for_a_chosen_run() {
         &["id=\"chain\""],
     );
 
+    let worker = teams.team_token("worker", &["worker"]);
     let trigger = "/do/triggerSchedule?tenant=billing&schedule=extract";
     team.submits(trigger, &[]);
     team.waits_for(page, "waiting for extract");
-    let first = work(&teams, "a", "complete");
-    let child = work(&teams, "a", "complete");
+    let first = work(&teams, &worker, "a", "complete");
+    let child = work(&teams, &worker, "a", "complete");
     team.submits(trigger, &[]);
-    let second = work(&teams, "a", "fail");
+    let second = work(&teams, &worker, "a", "fail");
     team.waits_for(page, "a parent did not succeed: extract");
     let [first_link, second_link, child_link] =
         [&first, &second, &child].map(|id| format!("/executions/{id}\""));
@@ -160,13 +162,17 @@ fn a_batch_shows_its_counts_and_is_retried_and_cancelled() {
     let spec = json!({"description": "<b>March</b>", "queue": "pay", "labels": {"month": "3"}});
     let batch = teams.api("POST", "tenants/billing/batches", &spec);
     let id = batch["batch_id"].as_str().expect("an id");
+    let worker = teams.team_token("worker", &["worker"]);
     let job = json!({"kind": "charge", "retry": {"max_attempts": 1}});
     teams.api(
         "POST",
         &format!("tenants/billing/batches/{id}:add"),
         &json!({"items": [job, job, job]}),
     );
-    let (good, bad) = (work(&teams, "a", "complete"), work(&teams, "a", "fail"));
+    let (good, bad) = (
+        work(&teams, &worker, "a", "complete"),
+        work(&teams, &worker, "a", "fail"),
+    );
 
     let page = format!("/t/billing/batches/{id}");
     team.shows(
@@ -207,16 +213,14 @@ fn a_batch_shows_its_counts_and_is_retried_and_cancelled() {
 fn a_run_on_every_host_is_a_grid_and_a_host_is_retired() {
     let teams = Teams::start();
     let team = teams.member("team", WRITER);
-    for (host, tenants) in [
-        ("web-1", json!(["billing"])),
-        ("<i>db", json!(["billing"])),
-        ("shared-1", Value::Null),
-    ] {
-        let queue = if tenants.is_null() { "other" } else { "pay" };
-        let claim = json!({"worker_id": host.replace(['<', '>'], ""), "wait_ms": 0, "tenants": tenants, "labels": {"host": host}});
-        teams.api("POST", &format!("queues/{queue}/leases:claim"), &claim);
+    let claim = |host: &str| json!({"worker_id": "w", "wait_ms": 0, "labels": {"host": host}});
+    let worker = teams.team_token("worker", &["worker"]);
+    for host in ["web-1", "<i>db"] {
+        teams.api_as(&worker, "POST", "queues/pay/leases:claim", &claim(host));
         team.waits_for("/t/billing/hosts", host.trim_start_matches("<i>"));
     }
+    teams.api("POST", "queues/other/leases:claim", &claim("shared-1"));
+    team.waits_for("/t/billing/hosts", "shared-1");
     team.shows(
         "/hosts",
         &["host=web-1", "host=%3Ci%3Edb"],
@@ -237,8 +241,8 @@ fn a_run_on_every_host_is_a_grid_and_a_host_is_retired() {
     assert_eq!(schedule(&teams, "rotate")["max_parallel"], 2);
     team.submits("/do/triggerSchedule?tenant=billing&schedule=rotate", &[]);
     let (good, bad) = (
-        work(&teams, "web-1", "complete"),
-        work(&teams, "<i>db", "fail"),
+        work(&teams, &worker, "web-1", "complete"),
+        work(&teams, &worker, "<i>db", "fail"),
     );
     let cells = [
         format!("{good}\" aria-label=\"succeeded\""),

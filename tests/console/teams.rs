@@ -40,7 +40,11 @@ impl Teams {
     }
 
     pub(super) fn api(&self, method: &str, path: &str, body: &Value) -> Value {
-        let headers = format!("authorization: Bearer {}\r\n", self.token);
+        self.api_as(&self.token, method, path, body)
+    }
+
+    pub(super) fn api_as(&self, token: &str, method: &str, path: &str, body: &Value) -> Value {
+        let headers = format!("authorization: Bearer {token}\r\n");
         let body = if body.is_null() {
             String::new()
         } else {
@@ -53,15 +57,17 @@ impl Teams {
         serde_json::from_str(&page.body).expect("JSON")
     }
 
-    /// A browser that is signed in with a token for the tenant `billing` alone.
-    pub(super) fn member(&self, name: &str, roles: &[&str]) -> Browser {
+    /// A new token for the tenant `billing` alone.
+    pub(super) fn team_token(&self, name: &str, roles: &[&str]) -> String {
         let spec = json!({"token": name, "roles": roles, "tenants": ["billing"], "payloads": true});
+        let created = self.api("POST", "tokens", &spec);
+        created["secret"].as_str().expect("a secret").to_owned()
+    }
+
+    /// A browser that is signed in with such a token.
+    pub(super) fn member(&self, name: &str, roles: &[&str]) -> Browser {
         let mut browser = Browser::at(&self.admin.listen);
-        browser.sign_in(
-            self.api("POST", "tokens", &spec)["secret"]
-                .as_str()
-                .expect("a secret"),
-        );
+        browser.sign_in(&self.team_token(name, roles));
         browser
     }
 
