@@ -25,6 +25,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("groupDeadLetters", "execution dead-letters"),
     ("listBatches", "batch list"),
     ("getBatch", "batch get"),
+    ("listBatchMembers", "batch members"),
     ("listHosts", "host list"),
     ("listOperations", "operation list"),
     ("getOperation", "operation get"),

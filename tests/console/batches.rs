@@ -166,7 +166,7 @@ fn a_batch_shows_its_counts_and_is_retried_and_cancelled() {
     let job = json!({"kind": "charge", "retry": {"max_attempts": 1}});
     teams.api(
         "POST",
-        &format!("tenants/billing/batches/{id}:add"),
+        &format!("tenants/billing/executions:batch?batch={id}"),
         &json!({"items": [job, job, job]}),
     );
     let (good, bad) = (
