@@ -4,6 +4,7 @@
 //! values keep their text, and a name that is there twice stays so; flags override the file.
 
 use std::fmt;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -182,6 +183,26 @@ impl PayloadArgs {
 /// The text of a file; `-` is standard input.
 pub(super) fn read_text(path: &Path) -> Result<String, Failure> {
     text::decode(&read_bytes(path)?).map_err(|error| unreadable(path, &error))
+}
+
+/// [`read_text`] for a file that is sent in many requests, and so may be larger than one.
+pub(super) fn read_long_text(path: &Path) -> Result<String, Failure> {
+    const MIB_MAX: u64 = 512;
+    let read = || {
+        let source: Box<dyn Read> = match path == Path::new("-") {
+            true => Box::new(std::io::stdin()),
+            false => Box::new(std::fs::File::open(path)?),
+        };
+        let (mut source, mut bytes) = (source.take((MIB_MAX << 20) + 1), Vec::new());
+        source.read_to_end(&mut bytes)?;
+        match source.limit() {
+            0 => Err(std::io::Error::other(format!(
+                "the file is larger than {MIB_MAX} MiB; split it"
+            ))),
+            _ => text::decode(&bytes),
+        }
+    };
+    read().map_err(|error| unreadable(path, &error))
 }
 
 /// The bytes of a file; `-` is standard input.

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::lists::paged;
-use super::{Answer, Call, Client, Error, Method, segment};
+use super::{Answer, Call, Client, Error, Items, Method, segment};
 use punctual_wire::{Batch, BatchMember, Cancel, Chain, Host, Instant, KeyedResults, Page};
 
 /// Which batches a list shows.
@@ -33,13 +33,6 @@ pub enum ChainRun {
     At(Instant),
     /// The run that this execution belongs to.
     Of(String),
-}
-
-#[derive(Serialize)]
-struct Additions<'a, B> {
-    items: &'a [B],
-    #[serde(skip_serializing_if = "Option::is_none")]
-    added_by: Option<&'a str>,
 }
 
 impl Client {
@@ -77,8 +70,10 @@ impl Client {
         items: &[B],
         added_by: Option<&str>,
     ) -> Result<Answer<KeyedResults>, Error> {
-        let body = Additions { items, added_by };
-        let call = Self::with_body(Method::Post, self.batch_path(batch, ":add"), &body)?;
+        let path = self.tenant_path("executions:batch");
+        let call = Self::with_body(Method::Post, path, &Items { items })?
+            .query("batch", Some(batch))
+            .query("added_by", added_by);
         let results: Answer<KeyedResults> = self.call(call).await?;
         let is_whole = results.value.items.len() == items.len();
         results.require(is_whole, "a result for each item")

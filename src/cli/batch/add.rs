@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::body::{Body, read_text};
+use crate::body::{Body, read_long_text};
 use crate::execution::JobArgs;
 use crate::exit::Code;
 use crate::failure::Failure;
@@ -70,7 +70,12 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
         None => vec![(None, to_json(&defaults)?)],
         Some(path) => {
             let name = path.display().to_string();
-            from_lines(&name, &read_text(path)?, &defaults, add.lines.is_none())?
+            from_lines(
+                &name,
+                &read_long_text(path)?,
+                &defaults,
+                add.lines.is_none(),
+            )?
         }
     };
     let added_by = add.added_by.as_deref().filter(|id| !id.is_empty());
@@ -117,7 +122,7 @@ fn from_lines(
     defaults: &Body,
     are_payloads: bool,
 ) -> Result<Vec<Item>, Failure> {
-    let lines = (1..).zip(text.lines());
+    let lines = (1..).zip(text.lines().map(punctual_base::text::trim));
     let job = |(number, line): (usize, &str)| {
         let invalid = |why: serde_json::Error| {
             let wanted = if are_payloads { "value" } else { "object" };
@@ -137,7 +142,7 @@ fn from_lines(
         Ok((Some(number), to_json(&job)?))
     };
     lines
-        .filter(|(_, line)| !line.trim().is_empty())
+        .filter(|(_, line)| !line.is_empty())
         .map(job)
         .collect()
 }
