@@ -286,3 +286,47 @@ fn the_commands_for_when_things_go_wrong_work() {
         );
     }
 }
+
+/// Its command writes down what it was told. A job of the kind `split` adds another job to its batch.
+const WORKER: &str = r#"
+cat >job <<'END'
+echo "$PUNCTUAL_KIND on [$PUNCTUAL_HOST] after [$PUNCTUAL_PARENTS] of [$PUNCTUAL_ENDED_BATCH]" >>ran
+[ "$PUNCTUAL_KIND" != split ] || punctual batch add "$PUNCTUAL_BATCH_ID" --kind part --token-file token
+echo "output of $PUNCTUAL_KIND"
+END
+punctual worker --queue default -- sh -e job >worker.log 2>&1 &
+trap "kill $!; wait" EXIT
+"#;
+
+#[test]
+fn a_batch_grows_from_inside_and_runs_its_follow_up() {
+    let node = Node::start();
+    let said = node.shell(&format!(
+        "batch=$(punctual batch create --on-success publish)
+        seq 2 | punctual batch add $batch --kind split --payload-lines -
+        punctual batch seal $batch
+        {WORKER}
+        punctual batch get $batch --watch
+        until grep '^publish' ran; do sleep 0.1; done"
+    ));
+    assert!(said.contains("4 of 4 finished (4 succeeded)"), "{said}");
+    assert!(said.contains(r#""state":"succeeded""#), "{said}");
+}
+
+#[test]
+fn a_schedule_runs_on_the_workers_host_and_passes_results_down_a_chain() {
+    let node = Node::start();
+    let said = node.shell(&format!(
+        r#"{WORKER}
+        until punctual host list | grep -F "$(uname -n) "; do sleep 0.1; done
+        punctual schedule put rotate --at 2099-01-01T00:00:00Z --each host
+        punctual schedule put extract --after-schedule rotate
+        punctual schedule put report --after-schedule extract
+        punctual schedule trigger rotate --wait
+        until grep '^report' ran; do sleep 0.1; done
+        grep -F "rotate on [$(uname -n)]" ran
+        punctual schedule chain report"#
+    ));
+    assert!(said.contains("output of extract"), "{said}");
+    assert!(said.contains("triggered manually"), "{said}");
+}
