@@ -14,6 +14,7 @@ pub mod disturbed;
 pub mod drain;
 pub mod drills;
 pub mod flood;
+pub mod labels;
 pub mod load;
 pub mod pages;
 pub mod replan;

@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use jepsen::bench::report::{Setting, line, regressions};
-use jepsen::bench::{crowds, decades, disturbed, drills, pages, resting, workloads};
+use jepsen::bench::{crowds, decades, disturbed, drills, labels, pages, resting, workloads};
 use jepsen::cluster::{Cluster, binary};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::Value;
@@ -26,7 +26,8 @@ struct Options {
     #[arg(long, default_value_t = 1)]
     nodes: usize,
     /// Workloads, by comma: w1 (with w2), w3 to w6; drills w7 to w10; the console w11; crowds w12 to w14; four decades w15;
-    /// disturbances w16; an hour of full load w17; replan; replay (w10 with dead letters); hot (w13 with schedules); logs (a flood of job output).
+    /// disturbances w16; an hour of full load w17; replan; replay (w10 with dead letters); hot (w13 with schedules); logs (a flood of job output);
+    /// labels (a search among ten million executions).
     #[arg(long, value_delimiter = ',', default_value = "w1,w3,w4,w5,w6")]
     only: Vec<String>,
     /// A tenth of the work, for a quick look.
@@ -186,6 +187,7 @@ async fn measure(
         }
         "hot" => print(crowds::hot_schedules(&fresh().await?, 100_000 / scale).await?),
         "logs" => print(jepsen::bench::flood::flood(&fresh().await?, 60 / scale).await?),
+        "labels" => print(labels::search(&fresh().await?, 10_000_000 / scale).await?),
         "w14" => print(crowds::renewals(&fresh().await?, 10_000 / scale).await?),
         "w15" => {
             let lines = decades::beside(options.nodes, &settings, scale).await?;

@@ -1,0 +1,51 @@
+//! The search by an indexed label among many executions.
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::bench::load::{check_batch, post, spread};
+use crate::bench::report::percentiles;
+use crate::cluster::Cluster;
+use crate::observe::EXECUTIONS;
+
+const RUNS_OF_A_CUSTOMER: usize = 100;
+const BATCH: usize = 1_000;
+const SEARCHES: usize = 100;
+
+/// Submits `count` executions, and measures how long it takes to list all those of one customer.
+///
+/// # Errors
+/// The first failed request, or an incomplete result.
+pub async fn search(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
+    let (api, customers) = (cluster.api()?, count / RUNS_OF_A_CUSTOMER);
+    let indexed = json!({"labels": ["customer"]});
+    api.put("/v1/tenants/default/indexed-labels", &indexed)
+        .await?
+        .success()?;
+    let loader = api.clone();
+    spread(count / BATCH, 2, move |batch| {
+        let api = loader.clone();
+        async move {
+            let item = |i: usize| json!({"kind": "bench", "labels": {"customer": (i % customers).to_string()}});
+            let items: Vec<_> = (batch * BATCH..).take(BATCH).map(item).collect();
+            let path = format!("{EXECUTIONS}:batch");
+            check_batch(&post(&api, &path, &json!({"items": items})).await?, BATCH)
+        }
+    })
+    .await?;
+    let mut times = Vec::new();
+    for customer in (0..customers).step_by(customers / SEARCHES) {
+        let path = format!("{EXECUTIONS}?label=customer={customer}&page_size=200");
+        let began = Instant::now();
+        let page = api.get(&path).await?.success()?;
+        times.push(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX));
+        let found = page["items"].as_array().map_or(0, Vec::len);
+        if found != RUNS_OF_A_CUSTOMER {
+            return Err(format!("{path} listed {found} executions"));
+        }
+    }
+    Ok((
+        format!("search by label among {count} executions"),
+        json!({"search_ms": percentiles(times)}),
+    ))
+}
