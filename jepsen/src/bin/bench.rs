@@ -128,13 +128,13 @@ async fn run(options: &Options) -> Result<Vec<(String, Value)>, String> {
     Ok(all)
 }
 
+/// Runs each measurement on a fresh cluster, so that none pays for another's data.
 async fn measure(
     options: &Options,
     workload: &str,
     mut print: impl FnMut((String, Value)),
 ) -> Result<(), String> {
     let (scale, settings) = (options.scale(), format!("{}\n{SETTINGS}", options.settings));
-    // Each workload on a fresh cluster, so that none pays for another's data.
     let fresh = || Cluster::start(options.nodes, &settings);
     let sizes = |usual: usize, full: usize| {
         [usual / scale]
