@@ -28,7 +28,9 @@ pub enum Fault {
     #[error("{0}")]
     Diverged(String),
     /// Bytes carry a kind or version that this build does not know; they are kept, never dropped.
-    #[error("unknown format: {0}; a newer build wrote it: upgrade this node")]
+    #[error(
+        "unknown format: {0}; a newer version of Punctual wrote this data, so upgrade this node"
+    )]
     UnknownFormat(String),
     /// A rule that apply relies on does not hold.
     #[error("broken invariant: {0}")]

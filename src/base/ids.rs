@@ -183,7 +183,7 @@ fn check_token(text: &str) -> Result<(), InvalidName> {
         return Err(InvalidName("must not be empty".into()));
     }
     check_length(text, &limits::WORKER_ID_CHARACTERS)?;
-    check_chars(text, "printable ASCII without blanks", |c| {
+    check_chars(text, "printable ASCII characters other than space", |c| {
         c.is_ascii_graphic()
     })
 }
@@ -202,7 +202,7 @@ fn check_length(text: &str, bound: &Bound) -> Result<(), InvalidName> {
 fn check_chars(text: &str, allowed: &str, ok: fn(char) -> bool) -> Result<(), InvalidName> {
     match text.char_indices().find(|(_, c)| !ok(*c)) {
         Some((at, c)) => Err(InvalidName(format!(
-            "has {c:?} at byte {at}; allowed are {allowed}"
+            "has {c:?} at byte {at}; use only {allowed}"
         ))),
         None => Ok(()),
     }
@@ -264,7 +264,7 @@ impl fmt::Display for OperationId {
 
 /// Text that is no revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a revision that this API gave out")]
+#[error("not a revision that this API returned; use the object's revision field or ETag header")]
 pub struct NotARevision;
 
 impl Revision {

@@ -59,20 +59,20 @@ bounds! {
     PAGE_ROWS: 0 ..= 10_000 "items", "Rows scanned for one page. A page that reaches this ends with a cursor, even if it is empty.";
     WAIT_MS: 0 ..= 60_000 "ms", "How long a request can wait for work or for a result.";
     LEASE_MS: 1_000 ..= 86_400_000 "ms", "Length of a lease.";
-    START_CONFIRMATION_MS: 100 ..= 10_000 "ms", "Time to confirm a start.";
+    START_CONFIRMATION_MS: 100 ..= 10_000 "ms", "Time that a worker has to confirm that it started a leased execution.";
     RELEASE_DELAY_MS: 0 ..= 86_400_000 "ms", "Delay before a released execution can be leased again.";
-    CLAIM_LEASES: 1 ..= 1_000 "items", "Leases of one claim.";
-    CLAIM_BYTES: 1 ..= 8_388_608 "bytes", "Payload bytes of one claim; the first lease is returned whatever its size.";
-    CLAIM_QUEUES: 1 ..= 32 "items", "Queues of one claim.";
-    CLAIM_KINDS: 1 ..= 256 "items", "Kinds of one claim.";
+    CLAIM_LEASES: 1 ..= 1_000 "items", "Leases that one claim returns.";
+    CLAIM_BYTES: 1 ..= 8_388_608 "bytes", "Total size of the payloads that one claim returns. The first lease is returned whatever its size.";
+    CLAIM_QUEUES: 1 ..= 32 "items", "Queues that one claim can name.";
+    CLAIM_KINDS: 1 ..= 256 "items", "Job kinds that one claim can name.";
     CLAIM_SLOTS: 1 ..= 100_000 "items", "Leases that a worker may hold.";
-    REQUEST_ID_CHARACTERS: 1 ..= 200 "characters", "`request_id` of a claim; give it 128 random bits.";
-    NAME_CHARACTERS: 1 ..= 128 "characters", "Name of a tenant, queue, schedule or execution; also a kind.";
+    REQUEST_ID_CHARACTERS: 1 ..= 200 "characters", "Length of a claim's `request_id`, which should contain 128 random bits.";
+    NAME_CHARACTERS: 1 ..= 128 "characters", "Length of the name of a tenant, queue, schedule, execution or job kind.";
     WORKER_ID_CHARACTERS: 1 ..= 200 "characters", "Name of a worker.";
     KEY_BYTES: 1 ..= 256 "bytes", "Concurrency, unique and idempotency keys.";
     DESCRIPTION_BYTES: 0 ..= 1_024 "bytes", "Description of a schedule or calendar.";
-    REASON_BYTES: 0 ..= 1_024 "bytes", "Reason of a change.";
-    LABELS: 0 ..= 32 "items", "Labels, and requirements, of one object.";
+    REASON_BYTES: 0 ..= 1_024 "bytes", "Length of the `reason` that a request gives for a change.";
+    LABELS: 0 ..= 32 "items", "Labels on one object. The same limit applies to the worker labels that it requires.";
     LABEL_KEY_BYTES: 1 ..= 63 "bytes", "Key of a label.";
     LABEL_VALUE_BYTES: 0 ..= 255 "bytes", "Value of a label.";
     INDEXED_LABELS: 0 ..= 4 "items", "Labels that one tenant indexes.";
@@ -84,7 +84,7 @@ bounds! {
     RETRY_JITTER_MILLI: 0 ..= 1_000 "thousandths", "`retry.jitter`.";
     LEASE_LOSSES: 1 ..= 1_000 "items", "`retry.max_lease_losses`.";
     NON_RETRYABLE: 0 ..= 64 "items", "Error types in `retry.non_retryable`.";
-    ERROR_TYPE_BYTES: 1 ..= 128 "bytes", "Type of an error.";
+    ERROR_TYPE_BYTES: 1 ..= 128 "bytes", "Length of the `type` of an error that a worker reports.";
     TIMEOUT_MS: 1 ..= 34_560_000_000 "ms", "Timeouts of an execution and of an HTTP job.";
     DELAY_MS: 0 ..= 315_360_000_000 "ms", "`delay` of a submission.";
     MISFIRE_THRESHOLD_MS: 3_000 ..= 31_536_000_000 "ms", "`misfire.threshold`; must not be shorter than the failover time limit.";
@@ -98,33 +98,33 @@ bounds! {
     JITTER_MS: 0 ..= 604_800_000 "ms", "`rule.jitter`.";
     EXCLUDE_DATES: 0 ..= 1_000 "items", "`rule.exclude_dates`.";
     RULE_CALENDARS: 0 ..= 8 "items", "`rule.calendars`.";
-    ROLL_DAYS: 1 ..= 31 "items", "Days by which `rule.roll` moves an occurrence.";
-    ROLL_TIMES: 1 ..= 24 "items", "Occurrences of a day that `rule.roll` moves.";
+    ROLL_DAYS: 1 ..= 31 "items", "Days by which `rule.roll` can move a run that falls on an excluded day.";
+    ROLL_TIMES: 1 ..= 24 "items", "Runs per day that a rule can have if it uses `rule.roll`.";
     CALENDARS: 0 ..= 1_000 "items", "Calendars of the cluster.";
     TENANT_CALENDARS: 0 ..= 100 "items", "Calendars of a tenant.";
-    CALENDAR_DATES: 0 ..= 1_000 "items", "Excluded dates, and included dates, of a calendar.";
-    CALENDAR_RULES: 0 ..= 50 "items", "Excluding rules, and including rules, of a calendar.";
-    CALENDAR_RULE_BYTES: 1 ..= 64 "bytes", "A rule of a calendar.";
-    CALENDAR_GENERATIONS: 1 ..= 10 "items", "Definitions of a calendar that are kept.";
-    ZONES: 1 ..= 2_000 "items", "Time zones of a release.";
+    CALENDAR_DATES: 0 ..= 1_000 "items", "Dates in each of a calendar's lists `exclude_dates` and `include_dates`.";
+    CALENDAR_RULES: 0 ..= 50 "items", "Rules in each of a calendar's lists `exclude_rules` and `include_rules`.";
+    CALENDAR_RULE_BYTES: 1 ..= 64 "bytes", "Length of one rule in a calendar.";
+    CALENDAR_GENERATIONS: 1 ..= 10 "items", "Versions of a calendar's definition that are kept.";
+    ZONES: 1 ..= 2_000 "items", "Time zones in one release of the time zone database.";
     ZONE_FILE_BYTES: 1 ..= 65_536 "bytes", "TZif file of a time zone.";
     MOVES_EXAMINED: 1 ..= 10_000 "items", "Schedules examined by one dry run of a calendar or time zone data change; it then returns a cursor.";
     MOVES_AHEAD_MS: 0 ..= 31_622_400_000 "ms", "How far ahead a dry run of a calendar or time zone data change looks.";
     COMPUTING_MS: 0 ..= 2_000 "ms", "Time that a forecast, or a dry run of a calendar or time zone data change, spends reading schedules; it then returns a smaller sample or a cursor.";
     DEAD_LETTER_GROUPS: 0 ..= 1_000 "items", "Dead letter groups in a response; `complete` shows whether there are more.";
-    DEAD_LETTER_GROUP_ROWS: 0 ..= 20_000 "items", "Rows counted for one response with dead letter groups.";
-    READY_CLASSES: 0 ..= 10_000 "items", "Combinations of kind, `requires` and `prefers` that the leader keeps in memory for one tenant's ready work in one queue; others are read from disk when a worker asks for them.";
+    DEAD_LETTER_GROUP_ROWS: 0 ..= 20_000 "items", "Stored rows that the server reads to count dead letter groups for one response.";
+    READY_CLASSES: 0 ..= 10_000 "items", "Distinct combinations of job kind, `requires` and `prefers` that the leader caches for each tenant and queue. Ready executions with other combinations are read from disk.";
     STATS_TENANTS: 0 ..= 1_000 "items", "Tenants in the statistics of a queue.";
     EXPLAIN_TENANTS: 0 ..= 20 "items", "Tenants examined when explaining a queue.";
     EXPLAIN_READY: 0 ..= 1_000 "items", "Ready executions examined when explaining a queue.";
-    EXPLAIN_KEYS: 0 ..= 10 "items", "Concurrency keys per tenant examined for parked work when explaining a queue.";
-    EXPLAIN_PARKED: 0 ..= 400 "items", "Parked executions examined when explaining a queue.";
+    EXPLAIN_KEYS: 0 ..= 10 "items", "Concurrency keys per tenant that `explain` checks for waiting executions.";
+    EXPLAIN_PARKED: 0 ..= 400 "items", "Executions waiting for a concurrency key that `explain` examines for one queue.";
     EXPLAIN_GROUPS: 0 ..= 50 "items", "Groups of similar work shown when explaining a queue.";
     BACKUPS_AT_ONCE: 0 ..= 2 "items", "Backups that a node sends at a time.";
-    FORECAST_MINUTES: 1 ..= 1_440 "items", "Minutes of a forecast.";
+    FORECAST_MINUTES: 1 ..= 1_440 "items", "Minutes that a forecast of upcoming runs covers.";
     FORECAST_SAMPLE: 1 ..= 10_000 "items", "Approximate number of schedules that a forecast computes; above this, it uses a sample.";
     FORECAST_NAMES: 1 ..= 1_000_000 "items", "Approximate number of schedules from which a forecast draws its sample.";
-    FORECAST_LISTED: 0 ..= 100 "items", "Schedules that a forecast names.";
+    FORECAST_LISTED: 0 ..= 100 "items", "Schedules that a forecast lists by name.";
     EVERY_MS: 1_000 ..= 315_360_000_000 "ms", "`rule.every`.";
     CRON_CHARACTERS: 1 ..= 1_000 "characters", "A cron expression.";
     RRULE_BYTES: 1 ..= 8_000 "bytes", "`rule.rrule`.";
@@ -138,100 +138,118 @@ bounds! {
     CHANNEL_BYTES: 0 ..= 16_384 "bytes", "Definition of a channel, as JSON text.";
     CHANNEL_RECIPIENTS: 0 ..= 50 "items", "Recipients of an email channel.";
     CHANNEL_LOG_LINES: 0 ..= 100 "items", "Log lines in a channel's message.";
-    CHANNEL_SOURCES: 0 ..= 256 "items", "Schedules and kinds whose notifications a channel remembers, for `at_most_every` and `recovered`.";
+    CHANNEL_SOURCES: 0 ..= 256 "items", "Schedules and job kinds for which a channel remembers its last notification. It needs this to apply `at_most_every` and to send `recovered`.";
     PAUSE_AFTER_FAILURES: 1 ..= 1_000_000 "items", "`pause_after_failures`.";
-    KEY_LEASED: 0 ..= 4_294_967_295 "items", "Slots of a concurrency key.";
+    KEY_LEASED: 0 ..= 4_294_967_295 "items", "Slots of a concurrency key. A running execution takes one by default.";
     KEY_SLOTS: 1 ..= 1_000 "items", "Slots of its concurrency key that one execution takes.";
     KEYS: 0 ..= 100_000 "items", "Concurrency keys of the cluster that have limits or are paused.";
-    THROTTLES: 0 ..= 1_000 "items", "Throttles and ramps of the cluster.";
+    THROTTLES: 0 ..= 1_000 "items", "Throttles in the cluster, including the temporary rate limits of resumed work that is ramping up.";
     AGEING_MS: 1_000 ..= 2_592_000_000 "ms", "`ageing` of a queue.";
     PREFERS_WAIT_MS: 1 ..= 86_400_000 "ms", "`prefers.wait`.";
-    WEIGHT: 1 ..= 10_000 "items", "Weight of a tenant.";
-    WEIGHTS: 0 ..= 1_000 "items", "Weights, and allowed tenants, of a queue.";
-    LIMIT_VALUE: 0 ..= 9_007_199_254_740_991 "items", "Any limit or quota.";
-    RATE_COUNT: 1 ..= 1_000_000 "items", "Count and burst of a rate.";
-    RATE_PER_MS: 1 ..= 86_400_000 "ms", "Period of a rate.";
+    WEIGHT: 1 ..= 10_000 "items", "Weight of a tenant, which sets its share of a queue's workers.";
+    WEIGHTS: 0 ..= 1_000 "items", "Entries in a queue's tenant weights, and in its list of allowed tenants.";
+    LIMIT_VALUE: 0 ..= 9_007_199_254_740_991 "items", "Value of any limit or quota that you can set.";
+    RATE_COUNT: 1 ..= 1_000_000 "items", "`count` and `burst` of a rate limit.";
+    RATE_PER_MS: 1 ..= 86_400_000 "ms", "Period of a rate limit.";
     RETENTION_MS: 3_600_000 ..= 34_560_000_000 "ms", "Retention of final executions, and of the change feed.";
     AUDIT_RETENTION_MS: 0 ..= 7_776_000_000 "ms", "How long audit records are kept.";
     ATTEMPTS_KEPT: 0 ..= 20 "items", "Attempts that an execution shows: the first and the latest ones.";
-    GENERATIONS_KEPT: 0 ..= 100 "items", "Definitions of a schedule that are kept.";
+    GENERATIONS_KEPT: 0 ..= 100 "items", "Versions of a schedule's definition that are kept.";
     FEED_CONSUMERS: 0 ..= 256 "items", "Streams and polls of the change feed that one node serves at a time.";
     TENANT_HOLD_MS: 0 ..= 7_776_000_000 "ms", "Time before a deleted tenant's data is removed.";
     TENANTS_MAX: 0 ..= 10_000 "items", "Tenants of the cluster.";
     QUEUES_MAX: 0 ..= 10_000 "items", "Queues of the cluster.";
     WORKERS: 0 ..= 50_000 "items", "Workers that the leader lists; each KiB of queues, kinds and labels counts as one more. When the list is full, the tenant with the most workers loses its oldest entry.";
-    TENANT_SHARE: 0 ..= 90 "percent", "How much one tenant may use of what other tenants leave free of a shared limit: queues, minted tokens, concurrency keys, throttles, brakes, channels, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
+    TENANT_SHARE: 0 ..= 90 "percent", "The share of a cluster-wide limit that one tenant may use, after subtracting what other tenants use. It applies to queues, derived tokens, concurrency keys, throttles, circuit breakers, channels, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
     TENANT_THREADS: 1 ..= 4 "items", "Threads of a node that work on the expensive requests of one tenant or token at a time, such as previews, schedule writes, lists, forecasts, plans and large bodies.";
     TENANT_DRY_RUNS: 1 ..= 8 "items", "Dry runs of one tenant or token that a node runs at a time.";
     TENANT_BUFFER_BYTES: 0 ..= 134_217_728 "bytes", "Memory of a node for the large request bodies and list pages of one tenant.";
-    TENANT_WRITES: 1 ..= 8_192 "items", "Items of one tenant that wait to be written at a time, or KiB of their request bodies if that is more. Lease reports have the same limit separately.";
+    TENANT_WRITES: 1 ..= 8_192 "items", "Pending writes of one tenant. A request counts as its number of items or its size in KiB, whichever is larger. Workers' reports have a separate limit of the same size.";
     TENANT_WAIT_MS: 0 ..= 5_000 "ms", "How long a request waits at `tenant_threads`, `tenant_dry_runs`, `tenant_buffer_bytes` or `tenant_writes` before it gets 429.";
-    REQUEST_COMPUTING_MS: 0 ..= 10_000 "ms", "Computing time after which a batch or plan rejects further rules that use `rrule` or `calendars`, and a forecast stops sampling.";
-    PAUSED_KINDS_MAX: 0 ..= 1_000 "items", "Kinds that are paused at a time.";
+    REQUEST_COMPUTING_MS: 0 ..= 10_000 "ms", "Time that one request may spend evaluating rules. After it, a batch or plan rejects further rules that use `rrule` or `calendars`, and a forecast stops sampling.";
+    PAUSED_KINDS_MAX: 0 ..= 1_000 "items", "Job kinds that can be paused at the same time.";
     TOKENS_MAX: 0 ..= 10_000 "items", "Tokens of the cluster.";
     TOKENS_MINTED: 0 ..= 100 "items", "Tokens derived from one token.";
     SESSIONS_MAX: 0 ..= 1_000 "items", "Sessions of one person or machine from single sign-on. A new session replaces the oldest.";
     IDENTITY_BYTES: 1 ..= 256 "bytes", "Name of a person or machine from single sign-on.";
     JWT_BYTES: 1 ..= 32_768 "bytes", "A JWT, an authorization code or a code verifier.";
     SIGN_INS_AT_ONCE: 0 ..= 256 "items", "Sign-ins in progress at one issuer. Further ones get 429.";
-    OPERATIONS_MAX: 0 ..= 10 "items", "Operations in progress in one tenant.";
-    OPERATIONS_KEPT: 0 ..= 1_000 "items", "Operations of the cluster, ended ones included.";
+    OPERATIONS_MAX: 0 ..= 10 "items", "Bulk operations in progress in one tenant.";
+    OPERATIONS_KEPT: 0 ..= 1_000 "items", "Bulk operations that the cluster keeps, including finished ones.";
     TOKEN_NAMES: 1 ..= 100 "items", "Tenant names and prefixes, or queue names and prefixes, in one token's scope.";
     TOKEN_LIFE_MS: 1_000 ..= 315_360_000_000 "ms", "Lifetime of a token that expires.";
     TOKEN_OVERLAP_MS: 0 ..= 2_592_000_000 "ms", "How long a token's old secret stays valid after rotation.";
-    MANIFESTS: 0 ..= 20_000 "items", "Manifests, and changes, of one plan.";
+    MANIFESTS: 0 ..= 20_000 "items", "Manifests in one plan. The same limit applies to its changes.";
     SPEC_BYTES: 0 ..= 65_536 "bytes", "`spec` of a manifest, as JSON text.";
-    PLAN_BYTES: 0 ..= 33_554_432 "bytes", "Changes of one plan, with the definitions before and after.";
-    CHILD_PLAN_CHANGES: 0 ..= 1_000 "items", "Changes of a child plan.";
-    PLANS: 0 ..= 500 "items", "Plans that are kept; the oldest goes first.";
-    PLAN_LIFE_MS: 60_000 ..= 604_800_000 "ms", "How long an approval counts or a change window is open; a plan expires after the maximum.";
-    PRUNE_HOLD_MS: 60_000 ..= 2_592_000_000 "ms", "How long a deletion by a plan is held.";
+    PLAN_BYTES: 0 ..= 33_554_432 "bytes", "Total size of one plan's changes, including the definitions before and after.";
+    CHILD_PLAN_CHANGES: 0 ..= 1_000 "items", "Changes in one child plan. A larger plan is split into child plans.";
+    PLANS: 0 ..= 500 "items", "Plans that are kept; the oldest is removed first.";
+    PLAN_LIFE_MS: 60_000 ..= 604_800_000 "ms", "How long an approval stays valid, or a change window stays open. The maximum is also the lifetime of a plan.";
+    PRUNE_HOLD_MS: 60_000 ..= 2_592_000_000 "ms", "How long a plan waits before it deletes a resource whose manifest was removed.";
     RESOURCES: 0 ..= 100_000 "items", "Managed resources of the cluster.";
     RESOURCE_VERSIONS: 0 ..= 20 "items", "Versions that are kept of a managed resource.";
-    RESOURCE_OPERATIONS: 0 ..= 20 "items", "Earlier operations that are kept for a schedule at a provider.";
+    RESOURCE_OPERATIONS: 0 ..= 20 "items", "Past operations that are kept in the history of an external job.";
     DELETED_RESOURCES: 0 ..= 10_000 "items", "Deleted resources whose versions are kept; the oldest is removed first.";
-    DELETED_RESOURCE_BYTES: 0 ..= 131_072 "bytes", "Definitions that are kept for one deleted resource, newest first.";
-    WAVE_CHANGES: 1 ..= 20_000 "items", "Changes at providers in one wave of a plan.";
-    PINS: 0 ..= 10 "items", "Hashes that stay pinned after rollbacks of one resource.";
+    DELETED_RESOURCE_BYTES: 0 ..= 131_072 "bytes", "Total size of the versions that are kept for one deleted resource; the oldest are removed first.";
+    WAVE_CHANGES: 1 ..= 20_000 "items", "Changes to external jobs in one wave (stage) of a plan's rollout.";
+    PINS: 0 ..= 10 "items", "Rolled-back versions of one resource that are remembered, so that a later plan does not reapply them by accident.";
     POLICIES: 0 ..= 50 "items", "Policies of the cluster.";
     POLICY_BYTES: 0 ..= 8_192 "bytes", "`spec` of a policy, as JSON text.";
     POLICY_ITEMS: 1 ..= 20 "items", "A list in a policy.";
     GLOB_BYTES: 1 ..= 128 "bytes", "A glob or the path of a field in a policy.";
     PLAN_PERCENT: 0 ..= 100 "percent", "`max_percent` of a policy.";
     APPROVALS: 1 ..= 32 "items", "Approvals of a plan.";
-    FINDINGS: 0 ..= 100 "items", "Findings kept for a plan, most severe first.";
+    FINDINGS: 0 ..= 100 "items", "Policy results that are kept for a plan, most severe first.";
     TESTED_PLANS: 1 ..= 50 "items", "Plans that a policy is tested against.";
-    JOB_BYTES: 0 ..= 16_384 "bytes", "`spec` of a schedule at a provider, as JSON text.";
+    JOB_BYTES: 0 ..= 16_384 "bytes", "`spec` of an external job, as JSON text.";
     JOB_NAME_BYTES: 1 ..= 255 "bytes", "Name of a job at its provider.";
     SCANNED_JOBS: 0 ..= 10_000 "items", "Jobs that a scan of one provider reports.";
     SCAN_EVERY_MS: 1_000 ..= 86_400_000 "ms", "Time between two scans of a provider.";
     SEND_DEADLINE_MS: 100 ..= 600_000 "ms", "Duration of a request to a provider.";
     PROVIDER_WAIT_MS: 0 ..= 2_592_000_000 "ms", "`settle`, `token_ttl`, `unknown_budget` and `soak` of a provider.";
-    PROVIDER_TEXT: 0 ..= 400 "characters", "An error or a marker that a provider reports; longer text is truncated.";
+    PROVIDER_TEXT: 0 ..= 400 "characters", "Length of an error message or version marker that a provider reports; longer text is truncated.";
     CALLS_IN_FLIGHT: 1 ..= 500 "items", "Concurrent requests to providers: each `max_in_flight`, and the total.";
-    STEP_ATTEMPTS: 0 ..= 25 "items", "Requests to a provider for one step.";
-    FLAPS: 0 ..= 3 "items", "Automatic repairs of a resource within an hour; then it is quarantined.";
-    OPERATION_RATE: 1 ..= 10_000 "items", "Items that an operation processes per second.";
-    DEAD_LETTERS_KEPT: 1 ..= 100_000 "items", "Dead letter limit of a queue, for each tenant.";
-    LOG_BYTES: 0 ..= 67_108_864 "bytes", "Log limit of a queue, for each attempt.";
+    STEP_ATTEMPTS: 0 ..= 25 "items", "Requests sent to a provider for one step of a change, including retries.";
+    FLAPS: 0 ..= 3 "items", "Automatic drift repairs of one resource per hour. After that, the resource is quarantined and no longer repaired.";
+    OPERATION_RATE: 1 ..= 10_000 "items", "Items that a bulk operation processes per second.";
+    DEAD_LETTERS_KEPT: 1 ..= 100_000 "items", "Dead letters that a queue can be set to allow for each tenant.";
+    LOG_BYTES: 0 ..= 67_108_864 "bytes", "Log output that a queue can be set to keep for each attempt.";
     LOG_PAGE_BYTES: 0 ..= 262_144 "bytes", "Approximate size of a page of a log.";
-    LOG_TENANT_RATE: 0 ..= 2_097_152 "bytes", "Log output that one tenant stores per second; less if it shares `log_cluster_rate` with others.";
-    LOG_CLUSTER_RATE: 0 ..= 4_194_304 "bytes", "Log output that the cluster stores per second.";
+    LOG_TENANT_RATE: 0 ..= 524_288 "bytes", "Log output that one tenant stores per second, averaged over four seconds; less if it shares `log_cluster_rate` with others.";
+    LOG_CLUSTER_RATE: 0 ..= 1_048_576 "bytes", "Log output that the cluster stores per second.";
     LOG_READERS: 0 ..= 256 "items", "Log streams, downloads and long polls that one node serves at a time.";
     RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation, a circuit breaker or resumed work ramps up to full speed.";
-    AFTER: 0 ..= 100 "items", "Executions that one execution waits for.";
-    DEPENDENTS: 0 ..= 32 "items", "Executions that wait for one execution.";
+    AFTER: 0 ..= 100 "items", "Executions that one execution can depend on (`after`).";
+    DEPENDENTS: 0 ..= 32 "items", "Executions that can depend on the same execution.";
+    PARENTS: 1 ..= 16 "items", "Schedules that one schedule runs after.";
+    FOLLOWERS: 0 ..= 32 "items", "Schedules that run after one schedule.";
+    FOLLOWED_SCHEDULES: 0 ..= 100_000 "items", "Schedules in the cluster that other schedules run after.";
+    CHAIN_WAIT_MS: 0 ..= 2_592_000_000 "ms", "How long a schedule waits for a parent's run to begin, or for a failed parent to be replayed.";
+    PARENT_RESULTS_BYTES: 0 ..= 262_144 "bytes", "Results of an execution's parents that arrive with its lease; further results are left out and marked.";
+    CHAIN_SHOWN: 0 ..= 200 "items", "Schedules shown in one chain.";
+    OPEN_BATCHES: 0 ..= 100_000 "items", "Batches of one tenant that have not ended.";
+    BATCH_MEMBERS: 0 ..= 100_000_000 "items", "Members of one batch.";
+    BATCH_EXPIRY_MS: 1_000 ..= 2_592_000_000 "ms", "Time within which a batch must be sealed.";
+    BATCH_KEEP_MS: 0 ..= 1_209_600_000 "ms", "How long a batch is kept after it has ended.";
+    FOLLOW_UPS: 0 ..= 3 "items", "Follow-ups of one batch.";
+    FOLLOW_UP_BYTES: 0 ..= 65_536 "bytes", "Payload of a batch's follow-up, as JSON text.";
+    HOSTS: 0 ..= 2_000 "items", "Hosts of one tenant, and hosts whose workers serve all tenants. Further hosts are not recorded.";
+    HOST_WORKERS: 0 ..= 8 "items", "Workers with different queues, kinds or labels that are remembered for one host.";
+    HOST_BYTES: 0 ..= 16_384 "bytes", "Approximate size of the queues, kinds and labels that are remembered for one host.";
+    HOST_FORGET_MS: 0 ..= 604_800_000 "ms", "Time without a request from its workers after which a host is forgotten.";
+    HOSTS_AT_ONCE: 1 ..= 4_000 "items", "Limit on the hosts that run a schedule's job at a time.";
+    HOST_FAILURES: 1 ..= 4_000 "items", "Failed hosts after which a run starts no further host.";
     BRAKES: 0 ..= 1_000 "items", "Circuit breakers in the cluster.";
     BRAKE_FAILED: 0 ..= 99 "percent", "Failure rate above which a circuit breaker engages.";
     BRAKE_WINDOW: 1 ..= 64 "items", "Recent attempts that a circuit breaker evaluates.";
-    PROBE_EVERY_MS: 1_000 ..= 3_600_000 "ms", "Time between two probes of a circuit breaker.";
+    PROBE_EVERY_MS: 1_000 ..= 3_600_000 "ms", "Time between the trial executions that an engaged circuit breaker lets through.";
     SPARED: 0 ..= 100 "items", "Failures of one execution that do not count as attempts because a circuit breaker is engaged.";
-    CANARY: 0 ..= 1_000 "items", "Canary executions that an operation creates first.";
-    MAX_FAILED: 0 ..= 100 "percent", "Failures above which an operation pauses itself.";
-    BACKFILL_TIMES: 0 ..= 100_000 "items", "Nominal times of a backfill.";
-    PREVIEW_COUNT: 1 ..= 1_000 "items", "Occurrences, or delays, of a preview.";
-    CURSOR_BYTES: 0 ..= 4_096 "bytes", "A cursor.";
-    CLOCK_ADVANCE_MS: 1 ..= 34_560_000_000 "ms", "One step of the development clock.";
+    CANARY: 0 ..= 1_000 "items", "Trial executions (canaries) that a bulk operation runs before the rest.";
+    MAX_FAILED: 0 ..= 100 "percent", "Failure rate above which a bulk operation pauses itself.";
+    BACKFILL_TIMES: 0 ..= 100_000 "items", "Scheduled times that one backfill covers.";
+    PREVIEW_COUNT: 1 ..= 1_000 "items", "Scheduled times or retry delays that one preview lists.";
+    CURSOR_BYTES: 0 ..= 4_096 "bytes", "Length of a pagination cursor.";
+    CLOCK_ADVANCE_MS: 1 ..= 34_560_000_000 "ms", "How far one request can advance the manual clock of a development node.";
 }
 
 /// How much of a shared `limit` one tenant may use while other tenants use `others`. It is at least 1 if anything is free.
@@ -278,6 +296,10 @@ fields! {
         start_confirmation_ms: START_CONFIRMATION_MS,
     }
     CompleteLeases { worker_id: WORKER_ID_CHARACTERS, leases: BATCH_ITEMS, }
+    CreateBatch {
+        description: DESCRIPTION_BYTES,
+        expires_after: BATCH_EXPIRY_MS,
+    }
     CreateOperation { rate: OPERATION_RATE, ramp: RAMP_MS, canary: CANARY, max_failed: MAX_FAILED, }
     CreatePlan { manifests: MANIFESTS, hold: PRUNE_HOLD_MS, source_ref: REASON_BYTES, }
     CreateToken {
@@ -378,6 +400,9 @@ fields! {
         concurrency_key: KEY_BYTES,
         key_slots: KEY_SLOTS,
         pause_after_failures: PAUSE_AFTER_FAILURES,
+        after_schedules: PARENTS,
+        max_parallel: HOSTS_AT_ONCE,
+        max_failures: HOST_FAILURES,
     }
     ScheduleBatch { items: BATCH_ITEMS, }
     ScheduleChanges { queue: NAME_CHARACTERS, priority: PRIORITY, }

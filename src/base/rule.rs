@@ -7,8 +7,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::ids::ScheduleId;
 use crate::time::date::CivilDate;
 use crate::time::{Millis, Timestamp};
+use crate::vocabulary::RunIf;
 pub use crate::vocabulary::{DayMatch, Dialect, DstGap, DstOverlap, Roll};
 
 /// When a schedule fires. Fields that do not apply to a kind of rule keep their default.
@@ -61,6 +63,15 @@ impl RuleSpec {
             calendars: Vec::new(),
             exclude_dates: Vec::new(),
             roll: None,
+        }
+    }
+
+    /// The schedules that it follows and how they must end; `None` for a rule with its own times.
+    #[must_use]
+    pub fn parents(&self) -> Option<(&[ScheduleId], RunIf)> {
+        match &self.when {
+            When::After { schedules, run_if } => Some((schedules, *run_if)),
+            _ => None,
         }
     }
 
@@ -123,6 +134,13 @@ pub enum When {
     Rrule(String),
     /// ISO 8601 repeating interval, such as `R5/2026-01-31T09:00:00Z/P1M`.
     Iso8601(String),
+    /// After the runs of other schedules, with their nominal times.
+    After {
+        /// The parents. Every nominal time of the first one is a nominal time of this rule.
+        schedules: Vec<ScheduleId>,
+        /// How their runs must end.
+        run_if: RunIf,
+    },
 }
 
 #[cfg(test)]

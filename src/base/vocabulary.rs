@@ -43,7 +43,7 @@ words! {
         EventBridge: "eventbridge",
     }
 
-    /// How two restricted day fields combine.
+    /// If a cron expression restricts both the day of the month and the weekday: whether a day must match both or either.
     enum DayMatch {
         /// Both must match.
         And: "and",
@@ -51,7 +51,7 @@ words! {
         Or: "or",
     }
 
-    /// What happens to a local time that does not exist.
+    /// What happens to a run whose local time is skipped by a daylight saving change.
     enum DstGap = RunAfter {
         /// It runs once at the end of the gap.
         RunAfter: "run_after",
@@ -61,7 +61,7 @@ words! {
         Skip: "skip",
     }
 
-    /// Which pass of a repeated local time fires.
+    /// Which run fires when a daylight saving change makes a local time occur twice.
     enum DstOverlap = First {
         /// The earlier one.
         First: "first",
@@ -79,7 +79,7 @@ words! {
         Previous: "previous",
     }
 
-    /// What to do with occurrences that are later than the threshold.
+    /// What to do with runs that were missed by more than the misfire threshold, for example in an outage.
     enum Misfire = FireLatest {
         /// No missed occurrence runs.
         Skip: "skip",
@@ -97,7 +97,7 @@ words! {
         Reject: "reject",
     }
 
-    /// What comes first inside a queue.
+    /// Whether a queue first shares its workers fairly among tenants, or first serves the highest priority.
     enum QueueOrder = FairFirst {
         /// Tenants share by weight, then priority inside each.
         FairFirst: "fair_first",
@@ -168,7 +168,7 @@ words! {
         Expired: "expired",
     }
 
-    /// Why an execution exists.
+    /// Why an execution was created.
     enum Cause = Submitted {
         /// Its occurrence came.
         Due: "due",
@@ -274,7 +274,7 @@ words! {
         Revoked: "revoked",
     }
 
-    /// Why an execution is final.
+    /// Why an execution finished.
     enum FinalReason {
         /// Reported complete.
         Completed: "completed",
@@ -320,7 +320,7 @@ words! {
         Unknown: "unknown",
     }
 
-    /// Why a nominal time did not run.
+    /// Why a scheduled time did not run.
     enum SkipReason {
         /// The schedule, or what it belongs to, was paused.
         Paused: "paused",

@@ -22,9 +22,11 @@ use super::rrule::{self, Rrule};
 use super::stable_hash::Seed;
 use super::zone::Zone;
 use super::zone_data::ZoneData;
+use punctual_base::ids::ScheduleId;
 use punctual_base::limits;
 use punctual_base::rule::{DayMatch, Dialect, Roll, RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp, duration};
+use punctual_base::vocabulary::RunIf;
 
 /// A rule, checked and bound to a zone and to the identity of its schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +56,8 @@ pub(super) enum Kind {
     Rrule(Box<Rrule>),
     /// Milliseconds after the previous execution ended.
     AfterEnd(i64),
+    /// After the runs of other schedules, which this text names. It has no times of its own.
+    After(Box<str>),
 }
 
 /// A cron expression with its clock-change policy.
@@ -191,7 +195,7 @@ impl Compiled {
 
     /// Refuses a rule without any occurrence, saying which part of it is to blame.
     fn check_it_fires(&self) -> Result<(), RuleError> {
-        if self.next(Timestamp::MIN).is_some() {
+        if matches!(self.kind, Kind::After(_)) || self.next(Timestamp::MIN).is_some() {
             return Ok(());
         }
         let refuse =
@@ -247,6 +251,7 @@ fn build(
             Err(one(instant::outside_horizon("/at")))
         }
         When::At(at) => keep(Kind::At(at.millis())),
+        When::After { schedules, run_if } => keep(Kind::After(after(schedules, *run_if).into())),
         When::Cron(text) => {
             let expr = parse::parse(text, spec.dialect, seed)?;
             let prefixed = expr
@@ -294,6 +299,18 @@ fn build(
             Ok((Kind::Rrule(Box::new(parsed.rule)), parsed.zone))
         }
     }
+}
+
+/// Describes a rule that follows other schedules.
+fn after(schedules: &[ScheduleId], run_if: RunIf) -> String {
+    let names: Vec<&str> = schedules.iter().map(ScheduleId::as_str).collect();
+    let (joined_by, one, several) = match run_if {
+        RunIf::Succeeded => (" and ", "succeeds", "succeed"),
+        RunIf::Failed => (" or ", "fails", "fails"),
+        RunIf::Ended => (" and ", "ends", "end"),
+    };
+    let verb = if names.len() == 1 { one } else { several };
+    format!("After {} {verb}", names.join(joined_by))
 }
 
 fn check_bounds(spec: &RuleSpec) -> Vec<RuleError> {

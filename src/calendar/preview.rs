@@ -92,7 +92,7 @@ impl Compiled {
         let mut at = after;
         let mut exhausted = false;
         // `after_end` has no times of its own to list.
-        let listable = !matches!(self.kind, Kind::AfterEnd(_));
+        let listable = !matches!(self.kind, Kind::AfterEnd(_) | Kind::After(_));
         while listable && occurrences.len() < limit {
             let Some(fire) = self.next(at) else {
                 exhausted = true;
@@ -150,6 +150,7 @@ impl Compiled {
                 let (text, start) = (&rule.text, Wall(rule.start));
                 format!("By the recurrence {text}, counted from {start} ({zone})")
             }
+            Kind::After(text) => text.to_string(),
             Kind::AfterEnd(delay) => {
                 let delay = duration::format(Millis(delay.unsigned_abs()));
                 format!("{delay} after the previous execution ended")

@@ -114,7 +114,7 @@ impl Compiled {
                     bound = self.stretch(at).0.min(at);
                 }
             }
-            Kind::AfterEnd(_) => return None,
+            Kind::AfterEnd(_) | Kind::After(_) => return None,
         };
         (fire.nominal.millis() >= self.from).then_some(fire)
     }
@@ -257,6 +257,7 @@ impl Compiled {
             Kind::At(at) => self.plain(*at).filter(|_| *at >= from)?,
             Kind::Cron(_) | Kind::Rrule(_) => fire(self.fires(excluded)?.next(ceil_seconds(from))?),
             Kind::Every(_) | Kind::Repeat(_) => self.grid_next(from)?,
+            Kind::After(_) => return None,
             Kind::AfterEnd(delay) => {
                 self.plain(after.millis().saturating_add(*delay).max(self.from).max(0))?
             }
@@ -281,7 +282,7 @@ impl Compiled {
             let found = match &self.kind {
                 Kind::Every(_) | Kind::Repeat(_) => self.grid_next(resume)?,
                 Kind::AfterEnd(_) => self.plain(resume)?,
-                Kind::At(_) | Kind::Cron(_) | Kind::Rrule(_) => return None,
+                Kind::After(_) | Kind::At(_) | Kind::Cron(_) | Kind::Rrule(_) => return None,
             };
             at = found.nominal.millis();
             if at > self.until {
@@ -363,7 +364,7 @@ impl Compiled {
             .min(HORIZON_END);
         match &self.kind {
             _ if low >= high => 0,
-            Kind::AfterEnd(_) => 0,
+            Kind::AfterEnd(_) | Kind::After(_) => 0,
             Kind::Cron(_) => self
                 .fires(excluded)
                 .map_or(0, |f| f.count(ceil_seconds(low), ceil_seconds(high))),

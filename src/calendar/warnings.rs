@@ -66,7 +66,7 @@ impl Compiled {
                 "times follow the end of each execution and cannot be listed ahead",
             )),
             Kind::Every(grid) => out.extend(self.phase(grid)),
-            Kind::At(_) | Kind::Repeat(_) | Kind::Rrule(_) => {}
+            Kind::After(_) | Kind::At(_) | Kind::Repeat(_) | Kind::Rrule(_) => {}
         }
         out.sort_by_key(|w| w.code);
         out

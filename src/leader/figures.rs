@@ -16,6 +16,7 @@ use crate::metric::{Figure, Kind, Unit, Value};
 use punctual_base::ids::{QueueNo, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
+use punctual_model::command::outcome::GroupEvent;
 use punctual_state::resident::Resident;
 
 /// Pairs of queue and tenant with their own series.
@@ -46,6 +47,16 @@ crate::metrics! {
         Skipped: Counter "occurrences_skipped_total" Count ["queue" "reason"]
             "Scheduled times that did not run, by reason."
             => "The reasons `misfire` and `quota` mean that expected runs were missed. `punctual schedule occurrences ID` lists them.";
+        ParentSkips: Counter "occurrences_skipped_by_parents_total" Count []
+            "Scheduled times that did not run because a parent schedule did not end as required.";
+        BatchesFinished: Counter "batches_finished_total" Count []
+            "Batches that ended, including runs on every host.";
+        HostsMissed: Counter "hosts_missed_total" Count []
+            "Hosts that did not start their part of a run on every host in time."
+            => "The host's worker is down. Start it, or retire the host.";
+        HostsRejected: Counter "hosts_rejected_total" Count []
+            "Times that a host was not recorded because the limit `hosts` was reached."
+            => "Alert on any increase: runs on every host leave these hosts out. Retire hosts that no longer exist.";
         Removed: Counter "executions_removed_total" Count ["queue" "state"]
             "Finished executions deleted at the end of their retention."
             => "The state `dead_lettered` means that failed jobs were deleted. Replay them sooner, or extend the retention.";
@@ -59,18 +70,18 @@ crate::metrics! {
             "Claims that are waiting for work."
             => "Alert if it is 0 for minutes while `punctual_oldest_ready_age_seconds` grows: no worker is asking for work.";
         Fired: Counter "occurrences_fired_total" Count []
-            "Occurrences of schedules that became executions when they were due.";
+            "Scheduled runs that were fired, each of which created an execution.";
         Granted: Counter "leases_granted_total" Count []
             "Leases granted.";
         GrantsRefused: Counter "leases_refused_total" Count []
-            "Grants that were dropped because the state changed before they were applied.";
+            "Leases that the leader proposed but did not grant, because the execution or its limits changed in the meantime.";
         LeaseLost: Counter "lease_lost_total" Count []
             "Reports and renewals for a lease that had already ended."
             => "Each one is a job that may run twice. If they continue, use longer leases or renew earlier.";
         Processed: Counter "executions_due_total" Count []
             "Executions that reached their due time, the end of a backoff, or a deadline.";
         Superseded: Counter "plans_superseded_total" Count []
-            "Times that a schedule's firing was recomputed because the schedule had changed.";
+            "Times that the leader recomputed a schedule's due runs because the schedule changed while it was being fired.";
         Entries: Counter "leader_entries_total" Count []
             "Log entries that this node proposed and that were committed.";
         Commands: Counter "leader_commands_total" Count []
@@ -93,7 +104,7 @@ crate::metrics! {
         DueHeld: Gauge "leader_due_entries" Count []
             "Timers for the next minutes that the leader holds in memory.";
         DueSpilled: Gauge "leader_due_spills" Count []
-            "Tenants with more upcoming timers than fit in memory, counted once per time range.";
+            "Tenants whose upcoming timers do not all fit in the leader's memory. A tenant is counted once for each time range that overflows.";
         LeasesWatched: Gauge "leader_leases_watched" Count []
             "Leases that the leader is watching for expiry.";
         LineItems: Gauge "leader_ready_items" Count []
@@ -103,10 +114,10 @@ crate::metrics! {
         LineRows: Counter "leader_ready_rows_read_total" Count []
             "Ready executions that the leader read from the store.";
         ClockBehind: Gauge "leader_clock_behind_seconds" Seconds []
-            "How far the leader's wall clock is behind the log's time."
-            => "Above 1 s, the clock was set back. Time runs at half speed until the clock catches up.";
+            "How far the leader's wall clock is behind the latest timestamp in the Raft log."
+            => "Above 1 s, the clock was set back. The cluster's time then runs at half speed until the wall clock catches up.";
         ClockOffset: Gauge "leader_clock_offset_seconds" Seconds []
-            "The sum of all clock corrections: the difference between the log's time and the time of day.";
+            "Difference between the timestamps in the Raft log and the time of day. It is 0 unless a wrong clock was corrected.";
         ClockReplanning: Gauge "leader_clock_replanning" Count []
             "1 while schedules are being recomputed after a clock correction, else 0.";
         ClockUnconfirmed: Gauge "leader_clock_unconfirmed" Count []
@@ -158,6 +169,18 @@ impl Board {
     pub fn add(&self, counter: LeaderMetric, by: usize) {
         if let Some(place) = self.place(counter) {
             place.fetch_add(by as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts an event of a batch, chain or host.
+    pub fn count_group(&self, event: GroupEvent) {
+        match event {
+            GroupEvent::BatchEnded => self.add(LeaderMetric::BatchesFinished, 1),
+            GroupEvent::HostMissed => self.add(LeaderMetric::HostsMissed, 1),
+            GroupEvent::HostRejected => self.add(LeaderMetric::HostsRejected, 1),
+            GroupEvent::ParentSkips(count) => {
+                self.add(LeaderMetric::ParentSkips, width::to_usize(count))
+            }
         }
     }
 

@@ -34,6 +34,8 @@ use punctual_store::{Family, keys, value};
 
 /// Executions under way in `ProcessDue` commands.
 pub const ITEMS_IN_FLIGHT: usize = 2_000;
+/// Steps of batches under way.
+const BATCHES_IN_FLIGHT: usize = 2;
 /// Schedules being planned or fired.
 pub const SCHEDULES_IN_FLIGHT: usize = 512;
 /// Schedules of one plan job.
@@ -73,6 +75,9 @@ struct Busy {
 pub struct Firing {
     items: FairQueue<Arc<DueEntry>>,
     items_in_flight: usize,
+    /// A step of a batch can be as heavy as a whole command of other items, so each is a command of its own.
+    batches: FairQueue<Arc<DueEntry>>,
+    batches_in_flight: usize,
     schedules: FairQueue<Task>,
     settling: VecDeque<Task>,
     busy: BTreeMap<Owner, Busy>,
@@ -82,7 +87,8 @@ impl Firing {
     /// Something became due.
     pub fn push(&mut self, entry: Arc<DueEntry>) -> Result<(), Arc<DueEntry>> {
         match entry.kind {
-            DueKind::Execution | DueKind::StartDeadline | DueKind::Alarm => {
+            DueKind::Batch => self.batches.push(entry.tenant, entry),
+            DueKind::Execution | DueKind::StartDeadline | DueKind::Alarm | DueKind::Join => {
                 self.items.push(entry.tenant, entry);
             }
             DueKind::Occurrence | DueKind::Removal | DueKind::PauseEnd => {
@@ -107,6 +113,8 @@ impl Firing {
     pub fn is_idle(&self) -> bool {
         self.backlog() == 0
             && self.items_in_flight == 0
+            && self.batches.is_empty()
+            && self.batches_in_flight == 0
             && self.settling.is_empty()
             && self.busy.is_empty()
     }
@@ -119,6 +127,10 @@ impl Firing {
 
     /// The items of the next `ProcessDue`, if one may go.
     pub fn next_items(&mut self) -> Option<Vec<Arc<DueEntry>>> {
+        if !self.batches.is_empty() && self.batches_in_flight < BATCHES_IN_FLIGHT {
+            self.batches_in_flight += 1;
+            return Some(self.batches.take(1));
+        }
         if self.items.is_empty() || self.items_in_flight >= ITEMS_IN_FLIGHT {
             return None;
         }
@@ -127,9 +139,13 @@ impl Firing {
         Some(items)
     }
 
-    /// A `ProcessDue` of so many items was answered.
-    pub fn items_done(&mut self, count: usize) {
-        self.items_in_flight = self.items_in_flight.saturating_sub(count);
+    /// The `ProcessDue` with these items was answered.
+    pub fn items_done(&mut self, items: &[Arc<DueEntry>]) {
+        let in_flight = match items.first().map(|entry| entry.kind) {
+            Some(DueKind::Batch) => &mut self.batches_in_flight,
+            _ => &mut self.items_in_flight,
+        };
+        *in_flight = in_flight.saturating_sub(items.len());
     }
 
     /// Wants `owner` settled: `reply` is told when nothing is due of it.
@@ -235,7 +251,7 @@ pub fn plot(
         let parcel = command.and_then(|command| {
             let envelope = Envelope::leader(Command::Schedule(command));
             Parcel::pack(&envelope)
-                .inspect_err(|e| tracing::error!(schedule = ?task.owner, "cannot fire: {e}"))
+                .inspect_err(|e| tracing::error!(schedule = ?task.owner, "cannot fire the schedule, because its command cannot be encoded: {e}"))
                 .ok()
         });
         plotted.push(Plotted { task, parcel });

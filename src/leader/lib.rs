@@ -73,7 +73,7 @@ pub enum Unavailable {
         leader: Option<u64>,
     },
     /// A queue in front of the log is full.
-    #[error("too much work is waiting to be written")]
+    #[error("the leader is overloaded: too many writes are waiting; retry later")]
     Overloaded {
         /// When to try again.
         retry_after: Millis,
@@ -194,6 +194,8 @@ pub struct WorkerSeen {
     pub leased: u32,
     /// Claims waiting now.
     pub polling: u32,
+    /// Whether it has sent this leader a claim. If not, `queues` and `takes` are unknown.
+    pub has_claimed: bool,
     /// Told to claim no more.
     pub draining: bool,
     /// What its last claim took.

@@ -153,9 +153,14 @@ pub(super) async fn follow(shared: Arc<Shared>) {
         }
         match hold(&shared, status.term).await {
             Ended::Stopping => return,
-            Ended::Deposed => tracing::info!(term = status.term, "out of office"),
+            Ended::Deposed => {
+                tracing::info!(term = status.term, "this node stopped acting as the leader")
+            }
             Ended::Unfit(why) => {
-                tracing::error!(term = status.term, "cannot lead: {why}");
+                tracing::error!(
+                    term = status.term,
+                    "this node cannot act as the leader and is handing leadership over: {why}"
+                );
                 (shared.on_unfit)();
                 let _moved = shared.consensus.transfer_leader(None).await;
             }
@@ -266,6 +271,7 @@ pub(super) struct Office {
     next_logs: (Instant, crate::sweeps::logs::Cursors),
     sweeping: bool,
     label_indexer: LabelIndexer,
+    next_host_report: Instant,
     next_pause_end: Option<Timestamp>,
     pace: Pace,
     /// Parked work may be waiting although its key has free slots (a limit rose, or office changed in between).
@@ -283,7 +289,11 @@ impl Office {
         let tick = tick_for(shared.runtime.clock().as_ref());
         let begin = Instant::now();
         shared.board.add(LeaderMetric::Offices, 1);
-        tracing::info!(term, leases = resident.leases.len(), "in office");
+        tracing::info!(
+            term,
+            leases = resident.leases.len(),
+            "this node is now the leader"
+        );
         Ok(Self {
             shared: Arc::clone(shared),
             term,
@@ -332,6 +342,7 @@ impl Office {
             promoting: true,
             next_promotion: begin,
             label_indexer: LabelIndexer::default(),
+            next_host_report: Instant::now(),
         })
     }
 

@@ -6,6 +6,8 @@
 //!    has no effect on that tenant's worker.
 //! 2. The list holds at most [`WORKERS`] entries. When it is full, the tenant with the most entries loses its oldest one.
 
+mod hosts;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,6 +16,7 @@ use crate::{Claim, WorkerSeen};
 use punctual_base::ids::{QueueId, QueueNo, TenantNo, WorkerId};
 use punctual_base::limits::WORKERS;
 use punctual_base::time::Timestamp;
+use punctual_model::host::NoteHosts;
 use punctual_model::lease::Lease;
 
 /// An entry counts once more for every so many bytes of its queues, kinds and labels.
@@ -58,8 +61,9 @@ impl LeaseScope {
 }
 
 /// What a worker's last claim asked for.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
 struct Asked {
+    has_claimed: bool,
     queues: Vec<QueueId>,
     takes: Filter,
 }
@@ -99,6 +103,7 @@ impl Seen {
             polling: self.polling,
             draining: self.draining,
             takes: self.asked.takes.clone(),
+            has_claimed: self.asked.has_claimed,
         }
     }
 }
@@ -114,6 +119,7 @@ struct Share {
 pub struct Workers {
     seen: BTreeMap<WorkerKey, Seen>,
     shares: BTreeMap<Option<Arc<str>>, Share>,
+    hosts: hosts::Reports,
     weight: usize,
 }
 
@@ -130,6 +136,7 @@ impl Workers {
     /// Records the start of a claim and what it asks for. Returns whether the worker is draining.
     pub fn polls(&mut self, claim: &Claim, now: Timestamp) -> bool {
         let asked = Asked {
+            has_claimed: true,
             queues: claim.queues.clone(),
             takes: Filter::of(claim),
         };
@@ -160,6 +167,7 @@ impl Workers {
         });
         seen.asked = asked.map_or(seen.asked, Arc::new);
         seen.last_seen_at = now;
+        self.hosts.note(&seen.asked, now);
         seen.polling = seen.polling.saturating_add(polls);
         let (weight, draining) = (seen.asked.weight(), seen.draining);
         while self.weight + weight > WORKERS.longest() && self.evict() {}
@@ -210,6 +218,11 @@ impl Workers {
     #[must_use]
     pub fn is_draining(&self, key: &WorkerKey) -> bool {
         self.seen.get(key).is_some_and(|seen| seen.draining)
+    }
+
+    /// The next commands that record the hosts of workers.
+    pub fn host_reports(&mut self) -> Vec<NoteHosts> {
+        self.hosts.take()
     }
 
     /// Empties the list.

@@ -112,7 +112,7 @@ impl ClusterState {
         let reads = record::level();
         if level > reads {
             let why = format!(
-                "the cluster has feature level {level}, and this version reads up to {reads}"
+                "the cluster has feature level {level}, but this version supports only levels up to {reads}"
             );
             return Err(Fault::UnknownFormat(why));
         }

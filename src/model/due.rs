@@ -114,6 +114,10 @@ pub enum DueKind {
     PauseEnd = 5,
     /// The time by which a schedule has to have succeeded, or to be looked at; id: schedule.
     Alarm = 6,
+    /// The next step of a batch; id: batch.
+    Batch = 7,
+    /// The next look at the parents of a chained schedule's run; id: [`crate::chain::ChainRun::join_name`].
+    Join = 8,
 }
 
 impl DueKind {
@@ -127,6 +131,8 @@ impl DueKind {
             4 => Some(Self::Removal),
             5 => Some(Self::PauseEnd),
             6 => Some(Self::Alarm),
+            7 => Some(Self::Batch),
+            8 => Some(Self::Join),
             _ => None,
         }
     }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::after::{Awaited, Verdict};
+use crate::batch::{Links, Membership};
 use crate::due::DueKey;
 use crate::schedule::JobTemplate;
 use punctual_base::ids::{
@@ -169,9 +170,38 @@ pub struct Execution {
     /// What an HTTP job sends as `Idempotency-Key` and `webhook-id`; unique across clusters and tenants. `None`: it sends
     /// its id, or is no HTTP job.
     pub delivery_id: Option<Box<str>>,
+    /// Its part in batches and chains.
+    pub links: Option<Box<Links>>,
 }
 
 impl Execution {
+    /// The batch that it was added to.
+    #[must_use]
+    pub fn membership(&self) -> Option<&Membership> {
+        self.links.as_ref()?.member.as_ref()
+    }
+
+    /// Its host, if it is a member of a run on every host.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        let member = self.membership().filter(|member| member.is_host)?;
+        Some(&member.name)
+    }
+
+    /// Whether it stands for a run on every host. Once it has `started_at`, there is a batch with its id.
+    #[must_use]
+    pub fn is_host_run(&self) -> bool {
+        self.links
+            .as_ref()
+            .is_some_and(|links| links.each.is_some())
+    }
+
+    /// The occurrence whose outcome it decides. A single host's execution has an occurrence, but does not decide it.
+    #[must_use]
+    pub fn run_of(&self) -> Option<&OccurrenceRef> {
+        self.occurrence.as_ref().filter(|_| self.host().is_none())
+    }
+
     /// Whether the executions that it runs after let it run; without any they do.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
@@ -204,6 +234,15 @@ impl Execution {
     pub fn ready_deadline(&self) -> Option<Timestamp> {
         match self.started_at {
             None => self.template.timeouts.start.map(|d| self.due_at.plus(d)),
+            // No other worker can retry it, so a host that dies during an attempt must not hold up its run.
+            Some(_) if self.host().is_some() => {
+                let start = self
+                    .template
+                    .timeouts
+                    .start
+                    .map(|d| self.state_since.plus(d));
+                start.into_iter().chain(self.total_deadline()).min()
+            }
             Some(_) => self.total_deadline(),
         }
     }

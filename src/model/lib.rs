@@ -18,7 +18,9 @@
 pub mod access;
 pub mod after;
 pub mod almanac;
+pub mod batch;
 pub mod brake;
+pub mod chain;
 pub mod channel;
 pub mod cluster;
 pub mod command;
@@ -27,6 +29,7 @@ pub mod due;
 pub mod execution;
 pub mod feed;
 pub mod history;
+pub mod host;
 pub mod label_index;
 pub mod lease;
 pub mod log;

@@ -80,6 +80,12 @@ stored! {
     147, 1: crate::provider::CallsInFlight;
     240, 1: crate::log::LogChunk;
     241, 1: crate::log::LogExpiry;
+    250, 1: crate::batch::JobBatch;
+    251, 1: crate::batch::Member;
+    252, 1: crate::batch::FollowUps;
+    253, 1: crate::chain::Followers;
+    254, 1: crate::chain::Join;
+    255, 1: crate::host::Host;
     530, 1: crate::history::DeadGroup;
 }
 

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::chain::ParentSkip;
 use crate::due::DueKey;
 use crate::execution::{Execution, ExecutionState};
+use crate::host::EachHost;
 use crate::notice::{Alarm, NoticeEvent, Notify, Told};
 use crate::policy::{
     MisfirePolicy, OverlapPolicy, PastPolicy, PauseInfo, Preference, RetryPolicy, Timeouts,
@@ -83,6 +85,8 @@ pub struct ScheduleSpec {
     pub keep_for: Millis,
     /// Final failures in a row after which the schedule pauses itself.
     pub pause_after_failures: Option<u32>,
+    /// Each occurrence runs once on every host.
+    pub each: Option<EachHost>,
 }
 
 impl ScheduleSpec {
@@ -101,6 +105,7 @@ impl ScheduleSpec {
             past: PastPolicy::default(),
             keep_for: Self::KEEP_FOR,
             pause_after_failures: None,
+            each: None,
         }
     }
 }
@@ -213,6 +218,8 @@ pub struct ScheduleStatus {
     pub ran: Vec<(Timestamp, Timestamp)>,
     /// Which calendars and zone data it is planned with: see [`crate::almanac`].
     pub basis: Revision,
+    /// Nominal times that did not run because of its parents. They are not in `skipped`.
+    pub parent_skips: u64,
 }
 
 /// What became of the executions of a schedule that were due on one day. The ledger forgets successes much sooner.
@@ -319,6 +326,7 @@ impl ScheduleStatus {
             offset: 0,
             ran: Vec::new(),
             basis: Revision::new(0, 0),
+            parent_skips: 0,
         }
     }
 }
@@ -357,4 +365,35 @@ pub struct SkipRecord {
     pub blocker: Option<ExecutionId>,
     /// The lost wall time, for `dst_gap`; of several, the first and the last with a slash between them.
     pub local: Option<String>,
+    /// The parent that caused the skip. `reason` is then `Superseded` and has no meaning: released clients know no other reasons.
+    pub parent: Option<Box<ParentSkip>>,
+}
+
+impl SkipRecord {
+    /// A skip of one nominal time.
+    #[must_use]
+    pub const fn single(
+        nominal_at: Timestamp,
+        reason: SkipReason,
+        blocker: Option<ExecutionId>,
+    ) -> Self {
+        Self {
+            from: nominal_at,
+            to: nominal_at,
+            count: 1,
+            at_least: false,
+            reason,
+            blocker,
+            local: None,
+            parent: None,
+        }
+    }
+
+    /// The reason in responses.
+    #[must_use]
+    pub fn word(&self) -> &'static str {
+        self.parent
+            .as_ref()
+            .map_or(self.reason.as_str(), |parent| parent.reason.as_str())
+    }
 }

@@ -72,4 +72,6 @@ pub struct TenantUsage {
     pub open: u64,
     /// Live leases.
     pub leased: u64,
+    /// Batches that have not ended.
+    pub batches: u64,
 }

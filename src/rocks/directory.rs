@@ -62,7 +62,7 @@ impl Drop for Directory {
             && let Err(error) = remove_tree(&self.path)
         {
             // Only space is lost, and the next start removes it.
-            tracing::warn!(path = %self.path.display(), %error, "directory not removed");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove an unused directory of the store; the next start will try again");
         }
     }
 }

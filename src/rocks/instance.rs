@@ -287,19 +287,25 @@ pub(super) fn fault(doing: impl Into<String>, error: rocksdb::Error) -> Fault {
 
 /// Families of this build, no more and no fewer, before anything is opened for writing.
 fn check_families(path: &Path) -> Result<(), Fault> {
-    let doing = || format!("list families of {}", path.display());
+    let doing = || format!("list the column families of {}", path.display());
     let found = Db::list_cf(&Options::default(), path).map_err(|e| fault(doing(), e))?;
     let found: BTreeSet<&str> = found.iter().map(String::as_str).collect();
     let mut known: BTreeSet<&str> = Family::ALL.map(Family::name).into();
     known.insert(MARKER_FAMILY);
     let missing: Vec<&str> = known.difference(&found).copied().collect();
     if !missing.is_empty() {
-        let what = format!("{} lacks families {missing:?}", path.display());
+        let what = format!(
+            "the database {} lacks the column families {missing:?}",
+            path.display()
+        );
         return Err(Fault::corrupt(what));
     }
     let unknown: Vec<&str> = found.difference(&known).copied().collect();
     if !unknown.is_empty() {
-        let what = format!("{} has families {unknown:?}", path.display());
+        let what = format!(
+            "the database {} has the unknown column families {unknown:?}",
+            path.display()
+        );
         return Err(Fault::UnknownFormat(what));
     }
     Ok(())
@@ -310,7 +316,7 @@ fn check_marker(db: &Db) -> Result<(), Fault> {
     match db.get(MARKER_KEY).map_err(|e| fault("read marker", e))? {
         Some(marker) if marker == MARKER => Ok(()),
         Some(marker) if marker.starts_with(MARKER_HEAD) => Err(Fault::UnknownFormat(format!(
-            "{path} is marked {:?}",
+            "the database {path} has the format marker {:?}",
             String::from_utf8_lossy(&marker)
         ))),
         _ => Err(Fault::corrupt(format!("{path} has no format marker"))),

@@ -131,7 +131,7 @@ fn first_generation(layout: &Layout, memory: &RocksMemory) -> Result<u64, Fault>
         }
         several => {
             let what = format!(
-                "the state directory has no CURRENT file, so it is unclear which of the generations {several:?} to open"
+                "the state directory has no CURRENT file, so it is unclear which of its databases {several:?} to open"
             );
             return Err(Fault::corrupt(what));
         }

@@ -60,7 +60,7 @@ pub(super) fn verify_and_remove(directory: &Path) -> Result<(), Fault> {
         let differs = found.lines().find(|line| !listed.contains(line));
         let what = differs.unwrap_or("a file is missing");
         return Err(Fault::corrupt(format!(
-            "the checkpoint differs from its list: {what}"
+            "the checkpoint does not match its list of files: {what}"
         )));
     }
     fs::remove_file(&path).map_err(|e| io_fault("remove", &path, e))

@@ -32,25 +32,41 @@ impl Apply for CancelExecution {
     fn apply(&self, context: &mut Context<'_>) -> Verdict {
         let tenant = context.tenant(&self.tenant)?;
         let row = keys::execution(tenant, &self.id);
-        let Some(mut execution) = context.get::<Execution>(Family::Live, &row)? else {
+        let Some(execution) = context.get::<Execution>(Family::Live, &row)? else {
             return answer_final(context, tenant, self);
         };
         checks::expect(self.expect, Some(execution.revision))?;
         let is_leased = context.state.lease(tenant, &self.id).is_some();
-        let did = match (is_leased, self.mode) {
-            (false, _) => withdraw(context, execution)?,
-            (true, CancelMode::Request) if execution.cancel.is_some() => {
-                return Ok(Outcome::Cancelled(CancelDid::Requested));
-            }
-            (true, CancelMode::Request) => {
-                record(context, &mut execution);
-                ask(context, &execution)?
-            }
-            (true, CancelMode::Now) => end_now(context, execution)?,
-        };
+        if is_leased && self.mode == CancelMode::Request && execution.cancel.is_some() {
+            return Ok(Outcome::Cancelled(CancelDid::Requested));
+        }
+        let did = stop(context, execution, self.mode)?;
         let target = context.execution_name(tenant, &self.id);
         context.audit(tenant, "execution.cancel", target)?;
         Ok(Outcome::Cancelled(did))
+    }
+}
+
+/// Cancels an open execution, or asks its worker to stop.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(super) fn stop(
+    context: &mut Context<'_>,
+    mut execution: Execution,
+    mode: CancelMode,
+) -> Result<CancelDid, Fault> {
+    let is_leased = context
+        .state
+        .lease(execution.tenant, &execution.id)
+        .is_some();
+    match (is_leased, mode) {
+        (false, _) => withdraw(context, execution),
+        (true, CancelMode::Request) => {
+            record(context, &mut execution);
+            ask(context, &execution)
+        }
+        (true, CancelMode::Now) => end_now(context, execution),
     }
 }
 

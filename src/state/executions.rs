@@ -9,11 +9,13 @@
 //!    One that runs after others waits for their ends ([`dependencies`]).
 
 mod due;
-mod replay;
+pub(crate) mod replay;
 mod reschedule;
-mod submit;
+pub(crate) mod submit;
 
 use crate::apply::{Apply, Verdict};
+use crate::batches;
+use crate::chains;
 use crate::context::{Context, Counted};
 use crate::dead_groups;
 use crate::dependencies;
@@ -27,6 +29,7 @@ use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::after::{self, Awaited};
+use punctual_model::batch::Links;
 use punctual_model::command::executions::DeleteExecution;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::due::DueKind;
@@ -80,30 +83,53 @@ pub(super) fn create(
     context: &mut Context<'_>,
     new: NewExecution,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
-    create_timed(context, new, None)
+    create_linked(context, new, None)
 }
 
-/// [`create`] with [`Execution::due_offset`].
+/// [`create`] with [`Execution::links`].
+pub(super) fn create_linked(
+    context: &mut Context<'_>,
+    new: NewExecution,
+    links: Option<Box<Links>>,
+) -> Result<Result<ExecutionId, Refusal>, Fault> {
+    create_timed(context, new, links, None)
+}
+
+/// [`create_linked`] with [`Execution::due_offset`].
 fn create_timed(
     context: &mut Context<'_>,
     new: NewExecution,
+    links: Option<Box<Links>>,
     due_offset: Option<i64>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
     if let Err(refusal) = room_for(context, new.tenant, Some(new.queue), None) {
         return Ok(Err(refusal));
     }
+    insert(context, new, links, due_offset).map(Ok)
+}
+
+/// [`create_timed`] without the check for room.
+pub(super) fn insert(
+    context: &mut Context<'_>,
+    new: NewExecution,
+    links: Option<Box<Links>>,
+    due_offset: Option<i64>,
+) -> Result<ExecutionId, Fault> {
     let mut execution = assemble(context, new);
     execution.due_offset = due_offset;
+    execution.links = links;
     store_apart(context, &mut execution)?;
     context.feed_execution("created", &execution, execution.cause.as_str());
     dependencies::link(context, &execution)?;
     label_index::add(context, &execution, None);
+    batches::note_start(context, &execution)?;
+    chains::note_start(context, &execution)?;
     context.usage_mut(execution.tenant).open += 1;
     operations::note(context, execution.operation, |tally| tally.made += 1)?;
     place(context, &mut execution)?;
     let key = keys::execution(execution.tenant, &execution.id);
     context.put(Family::Live, key, &execution)?;
-    Ok(Ok(execution.id))
+    Ok(execution.id)
 }
 
 /// Puts an execution that was never leased, and is nowhere, where its time says: into its line, or into the due index. A
@@ -178,6 +204,7 @@ fn assemble(context: &mut Context<'_>, new: NewExecution) -> Execution {
         dependents: Vec::new(),
         spared: 0,
         delivery_id: None,
+        links: None,
     };
     if execution.template.is_http_job() && context.state.cluster.level() >= 3 {
         execution.delivery_id = Some(delivery_id(context.state.cluster.id, &execution));

@@ -16,7 +16,7 @@ use crate::context::{Context, Counted};
 use crate::firing::overlap;
 use crate::label_index;
 use crate::notices::{self, alarm};
-use crate::{dead_groups, dependencies, history, operations, parking, schedules};
+use crate::{batches, chains, dead_groups, dependencies, history, operations, parking, schedules};
 use punctual_base::fault::Fault;
 use punctual_base::ids::ScheduleId;
 use punctual_model::command::outcome::Effect;
@@ -81,7 +81,10 @@ pub(super) fn finish(
     end: Final,
 ) -> Result<(), Fault> {
     let ended = conclude(context, execution, end)?;
-    tell_schedule(context, &ended)?;
+    // A run on every host has one outcome and one notification, when its batch ends.
+    if ended.done.execution.host().is_none() {
+        tell_schedule(context, &ended)?;
+    }
     announce(context, &ended)
 }
 
@@ -143,6 +146,8 @@ pub(super) fn conclude(
     label_index::add(context, execution, Some((class, bucket)));
     let_go_of_keys(context, execution, place)?;
     dependencies::tell(context, execution)?;
+    batches::note_end(context, execution)?;
+    chains::note_end(context, execution)?;
     Ok(Ended {
         done,
         place,

@@ -20,6 +20,7 @@ use crate::resident::Resident;
 use crate::schedules;
 use punctual_base::canary::planted;
 use punctual_base::ids::TenantNo;
+use punctual_model::batch::Links;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{FireOccurrences, TriggerSchedule};
 use punctual_model::execution::{Cause, OccurrenceRef};
@@ -113,7 +114,8 @@ impl Apply for TriggerSchedule {
             buffered,
             awaited: None,
         };
-        let execution = executions::create(context, new)??;
+        let execution =
+            executions::create_linked(context, new, Links::of_schedule(&schedule.spec))??;
         status.open.push(execution.clone());
         if buffered {
             overlap::enter(context, &schedule, &mut status, policy)?;

@@ -89,6 +89,23 @@ pub(crate) fn first_row(
     Ok(first)
 }
 
+/// Up to `max` rows of a range of `live`.
+pub(crate) fn first_rows<T: value::Stored>(
+    view: &dyn View,
+    (range, direction): (&KeyRange, Direction),
+    max: usize,
+) -> Result<Vec<T>, Fault> {
+    let mut rows = Vec::new();
+    view.scan(Family::Live, range, direction, &mut |_, bytes| {
+        if rows.len() >= max {
+            return ControlFlow::Break(());
+        }
+        rows.push(value::decode(bytes));
+        ControlFlow::Continue(())
+    })?;
+    rows.into_iter().collect()
+}
+
 /// The first key behind all rows that share bucket, tenant and tag with `key`.
 pub(crate) fn past_its_tag(key: &[u8]) -> Vec<u8> {
     let prefix = key.get(..keys::HistoryKey::PREFIX_LEN);

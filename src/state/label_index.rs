@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 
+use crate::admin::written;
 use crate::apply::{Apply, Verdict};
 use crate::context::Context;
 use crate::history::{Place, first_row, kept_range, past_its_tag};
@@ -103,8 +104,7 @@ impl Apply for PutIndexedLabels {
         }
         let revision = context.revision();
         if labels == before {
-            let written = Written::Unchanged;
-            return Ok(Outcome::Written { written, revision });
+            return Ok(written(Written::Unchanged, revision));
         }
         let others = width::to_u64(labels.len().saturating_sub(1));
         quotas::within(Quota::IndexedLabels, LISTED_MAX, others)?;
@@ -116,8 +116,7 @@ impl Apply for PutIndexedLabels {
             });
         }
         context.audit(tenant, "tenant.index_labels", self.tenant.to_string())?;
-        let written = Written::Updated;
-        Ok(Outcome::Written { written, revision })
+        Ok(written(Written::Updated, revision))
     }
 }
 
@@ -188,7 +187,7 @@ impl Step {
                 && let Some((key, _)) = first_row(&context.txn, Family::History, &range)?
             {
                 let found = HistoryKey::read(&key);
-                let found = found.ok_or_else(|| Fault::corrupt("a short key in history"))?;
+                let found = found.ok_or_else(|| Fault::corrupt("a history key is too short"))?;
                 let prefix = keys::final_prefix(class, found.bucket, self.tenant);
                 if !self.visit(context, &prefix, Some((class, found.bucket)))? {
                     return Ok(false);

@@ -38,7 +38,9 @@ pub mod verify;
 
 mod admin;
 mod almanac;
+mod batches;
 mod cancel;
+mod chains;
 mod channels;
 mod checks;
 mod dead_groups;
@@ -49,6 +51,7 @@ mod expiry;
 mod finishing;
 mod firing;
 mod grants;
+mod hosts;
 mod label_index;
 mod lease_end;
 mod limits;

@@ -159,7 +159,9 @@ fn heads(
         },
     )?;
     if foreign {
-        return Err(Fault::corrupt("a key of a parked line"));
+        return Err(Fault::corrupt(
+            "the key of an execution that waits for a concurrency key cannot be decoded",
+        ));
     }
     Ok(heads)
 }

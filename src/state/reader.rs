@@ -3,8 +3,11 @@
 //! Purpose: typed point reads over memory and store, shared by `api` and `leader`. Callers: those two.
 //! Invariant: everything read through one [`Reader`] belongs to the same applied entry.
 
+mod groups;
 pub mod lists;
 mod upcoming;
+
+pub use groups::ParentResult;
 
 use std::ops::{ControlFlow, Deref};
 

@@ -18,12 +18,14 @@ use crate::channels::ChannelKey;
 use crate::machine::Applied;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{
-    ChannelId, ExecutionId, QueueId, QueueNo, Revision, TenantId, TenantNo, TokenId, WorkerId,
+    ChannelId, ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo, TokenId,
+    WorkerId,
 };
 use punctual_base::time::Timestamp;
 use punctual_model::access::{SecretHash, Token};
 use punctual_model::almanac::Almanac;
 use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::chain::Followers;
 use punctual_model::channel::{Channel, Subscriber};
 use punctual_model::cluster::{AppliedRow, ClusterState, Position};
 use punctual_model::command::admin::PauseScope;
@@ -80,6 +82,8 @@ pub struct Resident {
     pub brakes: BTreeMap<BrakeScope, Brake>,
     /// Channels by tenant and name.
     pub channels: BTreeMap<ChannelKey, Channel>,
+    /// By tenant and parent, the schedules that run after it.
+    pub followers: BTreeMap<(TenantNo, ScheduleId), Followers>,
     /// Derived: tokens by the beginning of the hash of each of their secrets.
     pub token_marks: BTreeMap<u64, TokenId>,
     /// Counts by line.
@@ -161,6 +165,12 @@ impl Resident {
             state.counts.insert(line, row);
             Ok(())
         })?;
+        each(view, Family::Meta, keys::FOLLOWERS, |_, row: Followers| {
+            state
+                .followers
+                .insert((row.tenant, row.parent.clone()), row);
+            Ok(())
+        })?;
         state.load_limits(view)?;
         each(view, Family::Live, keys::LEASE, |_, row: Lease| {
             state.insert_lease(row);
@@ -173,7 +183,9 @@ impl Resident {
     fn load_limits(&mut self, view: &dyn View) -> Result<(), Fault> {
         each(view, Family::Meta, keys::KEY_STATE, |key, row: KeyState| {
             let name = key.get(4..).and_then(|n| std::str::from_utf8(n).ok());
-            let name = name.ok_or_else(|| Fault::corrupt("concurrency key name"))?;
+            let name = name.ok_or_else(|| {
+                Fault::corrupt("the stored name of a concurrency key cannot be decoded")
+            })?;
             self.keys
                 .insert((TenantNo(number(key, 0)?), name.to_owned()), row);
             Ok(())
@@ -458,7 +470,7 @@ fn number(key: &[u8], at: usize) -> Result<u32, Fault> {
     let bytes = key.get(at..at + 4).and_then(|b| b.try_into().ok());
     bytes
         .map(u32::from_be_bytes)
-        .ok_or_else(|| Fault::corrupt("a short key in meta"))
+        .ok_or_else(|| Fault::corrupt("a key in the cluster's metadata is too short"))
 }
 
 /// The membership row: position (three u64, little-endian), then raft's bytes.
@@ -477,7 +489,7 @@ fn decode_membership(row: &[u8]) -> Result<(Position, Bytes), Fault> {
         let bytes = row.get(at..at + 8).and_then(|b| b.try_into().ok());
         bytes
             .map(u64::from_le_bytes)
-            .ok_or_else(|| Fault::corrupt("membership row"))
+            .ok_or_else(|| Fault::corrupt("the stored list of cluster members cannot be decoded"))
     };
     let position = Position {
         term: part(0)?,

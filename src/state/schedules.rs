@@ -128,7 +128,7 @@ pub(super) fn follow(
     } else {
         None
     };
-    if active && status.next.is_none() && status.open.is_empty() {
+    if active && is_over(schedule, status) {
         status.state = ScheduleState::Completed { at: context.now };
     }
     arm(context, schedule, status);
@@ -143,7 +143,8 @@ fn follow_anew(
 ) {
     status.cursor = plan.cursor;
     let is_completed = matches!(status.state, ScheduleState::Completed { .. });
-    if is_completed && upcoming(context, schedule, status, plan).is_some() {
+    let is_chained = schedule.spec.rule.parents().is_some();
+    if is_completed && (is_chained || upcoming(context, schedule, status, plan).is_some()) {
         status.state = ScheduleState::Active;
     }
     follow(context, schedule, status, plan);
@@ -222,11 +223,15 @@ pub(super) fn complete_if_over(
     schedule: &Schedule,
     status: &mut ScheduleStatus,
 ) {
-    let over = status.next.is_none() && status.open.is_empty();
-    if over && status.state == ScheduleState::Active {
+    if is_over(schedule, status) && status.state == ScheduleState::Active {
         status.state = ScheduleState::Completed { at: context.now };
         arm(context, schedule, status);
     }
+}
+
+/// Whether a schedule has nothing open and nothing to come. One that follows others can always run again.
+pub(super) fn is_over(schedule: &Schedule, status: &ScheduleStatus) -> bool {
+    status.next.is_none() && status.open.is_empty() && schedule.spec.rule.parents().is_none()
 }
 
 /// The answer to a write of a schedule.

@@ -14,7 +14,7 @@ use crate::history::{first_row, kept_range, past_its_tag};
 use crate::label_index;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
-use crate::{audit, checks, dead_groups};
+use crate::{audit, batches, chains, checks, dead_groups};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{OperationId, TenantId, TenantNo};
 use punctual_base::time::Millis;
@@ -205,7 +205,7 @@ fn remove_next(
         .try_apply(context)?;
     } else if let Some(key) = key {
         *context.key_mut(no, &key) = KeyState::default();
-    } else {
+    } else if !remove_group(context, no)? {
         return remove_history(context, no, cursor);
     }
     Ok(true)
@@ -235,6 +235,24 @@ fn next_live<T: Stored>(
     )))
 }
 
+/// Removes a member, batch, join or host, if there is one.
+fn remove_group(context: &mut Context<'_>, tenant: TenantNo) -> Result<bool, Fault> {
+    for tag in [keys::BATCH, keys::HOST, keys::JOIN] {
+        let all = KeyRange::prefix(&keys::of_tenant(tag, tenant));
+        let Some((key, bytes)) = first_row(&context.txn, Family::Live, &all)? else {
+            continue;
+        };
+        match tag {
+            keys::BATCH => batches::remove(context, value::decode(&bytes)?, 1)?,
+            keys::JOIN => chains::remove(context, value::decode(&bytes)?),
+            _ => context.delete(Family::Live, key),
+        }
+
+        return Ok(true);
+    }
+    Ok(false)
+}
+
 /// Removes the next final execution or ledger row; a few seeks for each bucket in between.
 fn remove_history(
     context: &mut Context<'_>,
@@ -247,8 +265,8 @@ fn remove_history(
         let mut range = kept_range(&context.state.cluster, class);
         range.from = range.from.max(from.clone().unwrap_or_default());
         while let Some((key, bytes)) = first_row(&context.txn, Family::History, &range)? {
-            let found =
-                HistoryKey::read(&key).ok_or_else(|| Fault::corrupt("a short key in history"))?;
+            let found = HistoryKey::read(&key)
+                .ok_or_else(|| Fault::corrupt("a history key is too short"))?;
             if found.tenant != tenant {
                 let bucket = found
                     .bucket

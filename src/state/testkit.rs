@@ -243,7 +243,13 @@ impl World {
     pub(crate) fn process_due(&mut self) -> u32 {
         let now = self.now;
         let mine = |e: &DueEntry| {
-            let kinds = [DueKind::Execution, DueKind::StartDeadline, DueKind::Alarm];
+            let kinds = [
+                DueKind::Execution,
+                DueKind::StartDeadline,
+                DueKind::Alarm,
+                DueKind::Batch,
+                DueKind::Join,
+            ];
             e.key.at <= now && kinds.contains(&e.kind)
         };
         let items: Vec<DueEntry> = self.due_entries().into_iter().filter(mine).collect();
@@ -402,6 +408,7 @@ pub(crate) fn submission(due_at: Timestamp) -> SubmitExecution {
         fingerprint: 7,
         replay_of: None,
         after: None,
+        batch: None,
     }
 }
 

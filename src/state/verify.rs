@@ -15,6 +15,7 @@
 
 mod control;
 mod executions;
+mod groups;
 mod index;
 mod labels;
 mod logs;
@@ -95,6 +96,7 @@ pub fn verify(view: &dyn View) -> Result<Report, Fault> {
     check.watermarks();
     check.live()?;
     check.calendars()?;
+    check.followers()?;
     check.lines()?;
     check.due_index()?;
     check.bodies()?;
@@ -222,23 +224,29 @@ impl Check<'_> {
         let cluster = &self.resident.cluster;
         for (level, from) in Level::ALL.into_iter().zip(cluster.due_from) {
             if from > now {
-                let name = || format!("watermark of {level:?}");
-                self.problem(name, format!("{from} is later than the log time, {now}"));
+                let name = || format!("start position of the {level:?} timer index");
+                self.problem(
+                    name,
+                    format!("the position {from} is later than the cluster's current time, {now}"),
+                );
             }
         }
         for class in RetentionClass::all() {
             let from = cluster.history_from.get(usize::from(class.0)).copied();
             if from.is_some_and(|from| from > class.first_kept(now)) {
-                let name = || format!("watermark of retention class {}", class.0);
+                let name = || format!("pruning position of retention class {}", class.0);
                 self.problem(
                     name,
-                    "it hides rows that are still within their retention period",
+                    "the position is too far ahead, and hides rows that are still within their retention period",
                 );
             }
         }
         if cluster.idempotency_from > keys::idempotency_bucket(now) {
-            let name = || "watermark of idempotency answers".to_owned();
-            self.problem(name, "it is later than the log time");
+            let name = || "pruning position of the idempotency keys".to_owned();
+            self.problem(
+                name,
+                "the position is later than the cluster's current time",
+            );
         }
     }
 
@@ -263,7 +271,10 @@ impl Check<'_> {
             let found = *self.counts.entry(line).or_default();
             if *kept != found {
                 let name = || format!("counts of queue {} tenant {}", line.0.0, line.1.0);
-                self.problem(name, format!("kept {kept:?}, found {found:?}"));
+                self.problem(
+                    name,
+                    format!("the stored counters are {kept:?}, but a recount gives {found:?}"),
+                );
                 self.counts.insert(line, *kept);
             }
         }
@@ -278,7 +289,10 @@ impl Check<'_> {
             let found = *self.usage.entry(tenant).or_default();
             if kept != found {
                 let name = || format!("usage of tenant {}", tenant.0);
-                self.problem(name, format!("kept {kept:?}, found {found:?}"));
+                self.problem(
+                    name,
+                    format!("the stored counters are {kept:?}, but a recount gives {found:?}"),
+                );
                 self.usage.insert(tenant, kept);
             }
         }
@@ -293,7 +307,7 @@ impl Check<'_> {
             let found = self.parked.get(&name).copied().unwrap_or(0);
             if kept != found {
                 let object = || format!("concurrency key {}/{}", name.0.0, name.1);
-                self.problem(object, format!("kept {kept} parked, found {found}"));
+                self.problem(object, format!("the stored counter says that {kept} executions wait for the key, but a recount gives {found}"));
                 self.parked.insert(name, kept);
             }
         }

@@ -6,11 +6,12 @@
 
 mod almanac;
 pub mod control;
+mod groups;
 mod labels;
 mod logs;
 mod trails;
 
-pub use {almanac::*, labels::*, logs::*, trails::*};
+pub use {almanac::*, groups::*, labels::*, logs::*, trails::*};
 
 use punctual_base::ids::{ExecutionId, OperationId, QueueNo, ScheduleId, TenantNo, TokenId};
 use punctual_base::time::{Millis, Timestamp};

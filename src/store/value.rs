@@ -40,7 +40,12 @@ pub fn encode<T: Stored>(value: &T) -> Result<Vec<u8>, Fault> {
 /// # Errors
 /// [`Fault::UnknownFormat`] for a newer format or version; [`Fault::Corrupt`] for anything else.
 pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Fault> {
-    let short = || Fault::corrupt(format!("a value of {} bytes", bytes.len()));
+    let short = || {
+        Fault::corrupt(format!(
+            "a stored value is too short ({} bytes)",
+            bytes.len()
+        ))
+    };
     let (header, body) = bytes.split_at_checked(HEADER_LEN).ok_or_else(short)?;
     let [format, low, high, version] = *header else {
         return Err(short());
@@ -55,10 +60,10 @@ pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Fault> {
     }
     if version != T::VERSION {
         return Err(Fault::UnknownFormat(format!(
-            "value kind {kind} version {version}"
+            "stored row of type {kind}, version {version}"
         )));
     }
-    record::decode(format, body).map_err(|e| e.into_fault(&format!("value kind {kind}")))
+    record::decode(format, body).map_err(|e| e.into_fault(&format!("stored row of type {kind}")))
 }
 
 /// A value of an earlier format as it would be written now; `None` for all other bytes.

@@ -92,7 +92,7 @@ impl Reader {
     }
 
     fn short(&self) -> Fault {
-        Fault::corrupt(format!("{}: ends too early", self.what))
+        Fault::corrupt(format!("{}: the stored data ends too early", self.what))
     }
 
     /// An error that names the input.
@@ -127,7 +127,7 @@ impl Reader {
         match self.u8()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(self.bad("a flag is neither 0 nor 1")),
+            _ => Err(self.bad("a stored boolean is neither 0 nor 1")),
         }
     }
 
@@ -201,7 +201,7 @@ impl Reader {
         if self.rest.is_empty() {
             Ok(())
         } else {
-            Err(self.bad("has trailing bytes"))
+            Err(self.bad("has unexpected trailing bytes"))
         }
     }
 }

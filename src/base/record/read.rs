@@ -28,7 +28,9 @@ pub(super) fn decode<T: DeserializeOwned>(
     let value = T::deserialize(&mut reader)?;
     if !reader.input.is_empty() {
         let left = reader.input.len();
-        return Err(Error::broken(format!("{left} bytes too many")));
+        return Err(Error::broken(format!(
+            "the stored record has {left} unexpected trailing bytes"
+        )));
     }
     Ok(value)
 }
@@ -62,7 +64,7 @@ fn no_such(what: &str, byte: u8) -> Error {
 
 #[cold]
 fn untyped() -> Error {
-    Error::broken("a type that asks the bytes what they are has no place in a record")
+    Error::broken("a stored record cannot contain a type that needs a self-describing format")
 }
 
 impl<'de> Reader<'de, '_> {
@@ -175,7 +177,7 @@ impl<'de> Reader<'de, '_> {
 fn newer_field(present: usize, to: &str, variant: &str, known: usize) -> Error {
     let dot = if variant.is_empty() { "" } else { "::" };
     Error::newer(format!(
-        "field {present} of {to}{dot}{variant}, which has {known}"
+        "field {present} of {to}{dot}{variant}, but this version knows only {known} fields"
     ))
 }
 

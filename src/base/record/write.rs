@@ -89,7 +89,7 @@ impl<'a> Writer<'a> {
 
 #[cold]
 fn refused(what: &str) -> Error {
-    Error::broken(format!("{what} has no place in a record"))
+    Error::broken(format!("a stored record cannot contain {what}"))
 }
 
 /// Nearly every field that is not zero shows it in its first byte: a length, a count, a number.
@@ -154,7 +154,7 @@ impl SerializeStruct for Fields<'_, '_> {
     }
 
     fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-        Err(refused(&format!("a field that is left out ({name})")))
+        Err(refused(&format!("a skipped field ({name})")))
     }
 
     #[inline(always)]
@@ -178,7 +178,7 @@ impl SerializeStructVariant for Fields<'_, '_> {
     }
 
     fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-        Err(refused(&format!("a field that is left out ({name})")))
+        Err(refused(&format!("a skipped field ({name})")))
     }
 
     #[inline(always)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::words::{Values, words};
 
 words! {
-    /// What a manifest describes.
+    /// The kind of object that a manifest describes.
     enum ResourceKind = Schedule {
         /// Weight and quotas of a tenant.
         Tenant: "Tenant",

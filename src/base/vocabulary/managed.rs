@@ -9,7 +9,7 @@ use super::ResourceKind as Released;
 use super::words::{Values, words};
 
 words! {
-    /// What a manifest describes.
+    /// The kind of object that a manifest describes.
     enum ResourceKind = Schedule {
         /// Weight and quotas of a tenant.
         Tenant: "Tenant",

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::words::{Values, words};
 
 words! {
-    /// What a provider is. It decides which `spec` its schedules may have.
+    /// The type of an external scheduler. It determines the fields that `spec` has in the manifests of its jobs.
     enum ProviderType = Worker {
         /// A program of your own: any JSON object.
         Worker: "worker",
@@ -39,7 +39,7 @@ words! {
         DeleteSource: "delete_source",
     }
 
-    /// Why an operation exists.
+    /// Why an operation on an external job was started.
     enum StepPurpose = Apply {
         /// A plan created or changed the resource.
         Apply: "apply",
@@ -71,7 +71,7 @@ words! {
         Cancelled: "cancelled",
     }
 
-    /// What holds a step back.
+    /// Why the next step of an operation on an external job cannot start.
     enum BlockedBy {
         /// A cap on concurrent mutations, or the provider's own rate limit.
         Limit: "limit",
@@ -119,7 +119,7 @@ words! {
         Duplicate: "duplicate",
     }
 
-    /// What is done about drift.
+    /// How Punctual responds when an external job differs from its manifest.
     enum DriftClass = Approval {
         /// It is repaired at once.
         Automatic: "automatic",
@@ -131,7 +131,7 @@ words! {
         Quarantine: "quarantine",
     }
 
-    /// Why nothing is sent for a resource.
+    /// Why Punctual has stopped writing to an external job.
     enum QuarantineCause {
         /// The job belongs to somebody else.
         Conflict: "conflict",
@@ -167,7 +167,7 @@ words! {
         Stale: "stale",
     }
 
-    /// What an operator asks for a resource at a provider.
+    /// An action that an operator can request for an external job.
     enum ResourceAction = Reconcile {
         /// Observe it now. Send this when the provider reports a change.
         Reconcile: "reconcile",

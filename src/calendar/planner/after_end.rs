@@ -125,15 +125,7 @@ const fn create(planned: Planned, cause: Cause) -> Step {
 }
 
 const fn skip(due: Planned, reason: SkipReason) -> Step {
-    Step::Skip(SkipRecord {
-        from: due.nominal_at,
-        to: due.nominal_at,
-        count: 1,
-        at_least: false,
-        reason,
-        blocker: None,
-        local: None,
-    })
+    Step::Skip(SkipRecord::single(due.nominal_at, reason, None))
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ pub(super) fn run(
         reason,
         blocker: None,
         local: None,
+        parent: None,
     })
 }
 
@@ -38,6 +39,7 @@ pub(super) fn quiet(compiled: &Compiled, from: Timestamp, to: Timestamp) -> Vec<
         reason: SkipReason::Calendar,
         blocker: None,
         local: None,
+        parent: None,
     };
     let lost = |lost: crate::Lost| SkipRecord {
         from: lost.at,
@@ -47,6 +49,7 @@ pub(super) fn quiet(compiled: &Compiled, from: Timestamp, to: Timestamp) -> Vec<
         reason: SkipReason::DstGap,
         blocker: None,
         local: Some(local_span(&lost.local, &lost.local_last)),
+        parent: None,
     };
     let days = compiled.excluded_between(from, to).into_iter();
     let times = compiled.lost_between(from, to).into_iter();

@@ -112,7 +112,9 @@ impl Scan {
                     }
                     Some(_) => {}
                     None => {
-                        fault = Some(Fault::corrupt("a key of the due index"));
+                        fault = Some(Fault::corrupt(
+                            "a key in the index of due times cannot be decoded",
+                        ));
                         return ControlFlow::Break(());
                     }
                 }

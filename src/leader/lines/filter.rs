@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use crate::Claim;
-use punctual_base::http_job;
+
 use punctual_base::ids::{Kind, TenantNo};
 use punctual_model::execution::Labels;
+use punctual_model::host;
 
 /// What a worker takes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Filter {
     /// Handlers it has; `None`: all.
     pub kinds: Option<BTreeSet<Kind>>,
@@ -33,14 +34,6 @@ impl Filter {
     /// Whether the worker may take work of this kind that requires these labels. It may show several values (`ann,bob`) or all (`*`).
     #[must_use]
     pub fn admits(&self, kind: &Kind, requires: &Labels) -> bool {
-        let has = |(name, value): (&String, &String)| {
-            let shown = self.labels.get(name);
-            shown.is_some_and(|s| s == value || s == "*" || s.split(',').any(|one| one == value))
-        };
-        // An application's own work of the kind `http-call` is not for HTTP workers.
-        let is_own_work = kind.as_str() == http_job::KIND && !http_job::has_label(requires);
-        self.kinds.as_ref().is_none_or(|k| k.contains(kind))
-            && requires.iter().all(has)
-            && !(is_own_work && http_job::has_label(&self.labels))
+        host::admits((self.kinds.as_ref(), &self.labels), kind, requires)
     }
 }

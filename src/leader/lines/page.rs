@@ -123,7 +123,7 @@ fn look_at(order: &[u8], bytes: &[u8], seen: &mut Seen, page: &mut Page) -> Resu
 }
 
 fn order_of(key: &[u8]) -> Result<Order, Fault> {
-    let (priority, at, id) =
-        keys::decode_line_order(key).ok_or_else(|| Fault::corrupt("a key of a ready line"))?;
+    let (priority, at, id) = keys::decode_line_order(key)
+        .ok_or_else(|| Fault::corrupt("a key in a ready queue cannot be decoded"))?;
     Ok((9_u8.saturating_sub(priority), at, id))
 }

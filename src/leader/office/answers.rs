@@ -53,7 +53,7 @@ impl Office {
                 items,
             } => self.grant_answered(claim, &worker, items, outcome),
             Origin::Due(items) => {
-                self.firing.items_done(items.len());
+                self.firing.items_done(&items);
                 for entry in &items {
                     self.due.done(entry);
                 }

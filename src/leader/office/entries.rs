@@ -143,7 +143,7 @@ impl Office {
             }),
             Err(why) => {
                 // The bounds on items keep our own commands far below the limit.
-                tracing::error!("a command of the leader cannot be encoded: {why}");
+                tracing::error!("the leader cannot encode a command for the Raft log: {why}");
                 self.fail(origin, &Unavailable::TooLarge(why));
             }
         }

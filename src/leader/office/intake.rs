@@ -126,6 +126,7 @@ impl Office {
                 self.next_pause_end = Some(self.now);
                 self.promoting = true;
             }
+            Effect::NoteGroup(event) => self.shared.board.count_group(event),
             // The sink has dealt with them already.
             Effect::AnnounceFinal { .. } | Effect::NoteSkipped { .. } => {}
         }
@@ -243,7 +244,7 @@ impl Office {
         if leases.is_empty() {
             return;
         }
-        tracing::debug!(%worker, count = leases.len(), "leases could not be delivered");
+        tracing::debug!(%worker, count = leases.len(), "the worker disconnected before it received its leases; returning the executions to the queue");
         for command in self.revocations(RevokeCause::Undelivered, leases) {
             self.push_urgent(command, Origin::Nobody);
         }

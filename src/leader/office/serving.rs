@@ -374,7 +374,9 @@ impl Office {
                     execution: *execution,
                 }),
                 Ok(_) => {}
-                Err(fault) => tracing::error!(execution = %key.0, "cannot be read: {fault}"),
+                Err(fault) => {
+                    tracing::error!(execution = %key.0, "cannot read a leased execution from the store: {fault}")
+                }
             }
         }
         leases

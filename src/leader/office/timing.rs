@@ -25,6 +25,8 @@ use punctual_state::resident::LeaseKey;
 const PROMOTE_EVERY: Duration = Duration::from_millis(100);
 /// How often the office looks whether all members read a higher feature level.
 const LEVEL_EVERY: Duration = Duration::from_secs(1);
+/// How often the hosts of workers are written to the log, at most.
+const HOSTS_EVERY: Duration = Duration::from_millis(100);
 /// Plan jobs at once.
 const PLAN_JOBS: usize = 2;
 
@@ -44,7 +46,7 @@ impl Office {
             if let Err(entry) = self.firing.push(entry) {
                 tracing::error!(
                     id = entry.id,
-                    "an entry of the due index belongs to no schedule or execution"
+                    "ignoring a stored timer that belongs to no schedule or execution; check the data with `punctual store verify`"
                 );
                 self.due.done(&entry);
             }
@@ -54,6 +56,7 @@ impl Office {
         self.lift_pauses();
         self.promote_parked();
         self.index_labels();
+        self.report_hosts();
         self.show_gauges();
     }
 
@@ -71,7 +74,9 @@ impl Office {
     /// The clock is judged when office is taken, and only then.
     fn watch_clock(&mut self) {
         if self.shared.clock.lock().is_outdated() {
-            tracing::warn!("the wall clock must be checked again; reinitialising the leader");
+            tracing::warn!(
+                "the leader is reinitialising to compare its wall clock with the other nodes' clocks again"
+            );
             self.ended = Some(Ended::Deposed);
             // Trusted time may stand at a leap that the next office makes a correction of.
             return;
@@ -218,6 +223,20 @@ impl Office {
             .step(&self.shared.replica.resident(), now);
         if let Some(step) = step {
             self.push_urgent(step.into(), Origin::Nobody);
+        }
+    }
+
+    fn report_hosts(&mut self) {
+        let now = Instant::now();
+        if now < self.next_host_report {
+            return;
+        }
+        self.next_host_report = now + HOSTS_EVERY;
+        if self.shared.level() >= 3 {
+            let reports = self.shared.workers.lock().host_reports();
+            for report in reports {
+                self.push_urgent(report.into(), Origin::Nobody);
+            }
         }
     }
 

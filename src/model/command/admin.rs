@@ -10,6 +10,7 @@ pub use crate::channel::{PutChannel, PutSubscription};
 use crate::cluster::BackupAttempt;
 use crate::command::Expect;
 use crate::due::Level;
+pub use crate::host::{NoteHosts, RetireHost};
 pub use crate::label_index::{AdvanceLabelIndex, PutIndexedLabels};
 use crate::policy::{PauseInfo, RateLimit};
 use crate::queue::QueueSpec;
@@ -53,6 +54,10 @@ pub enum AdminCommand {
     PutIndexedLabels(PutIndexedLabels),
     /// Continues to build or drop a tenant's label indexes.
     AdvanceLabelIndex(AdvanceLabelIndex),
+    /// Records the hosts of polling workers.
+    NoteHosts(NoteHosts),
+    /// Forgets a host.
+    RetireHost(RetireHost),
     /// Sets the limits of a concurrency key.
     PutKey(PutKey),
     /// Lets parked work take the free slots of its key.

@@ -35,7 +35,7 @@ const FRAME_HEADER_LEN: usize = 2 + 1 + 4;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// Over [`COMMAND_MAX`].
-    #[error("the command takes {len} bytes; the maximum is {COMMAND_MAX}")]
+    #[error("the write takes {len} bytes in the Raft log; the maximum is {COMMAND_MAX}")]
     TooLarge { len: usize },
     /// The serializer refused it.
     #[error("the command cannot be encoded: {0}")]
@@ -133,7 +133,7 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, Fault> {
     let count = u32::from_le_bytes(reader.array()?) as usize;
     if count > COMMANDS_MAX.min(bytes.len() / FRAME_HEADER_LEN) {
         return Err(Fault::corrupt(format!(
-            "a batch of {} bytes claims {count} commands",
+            "a Raft log entry of {} bytes is too short for the {count} commands that it declares",
             bytes.len()
         )));
     }
@@ -147,7 +147,7 @@ pub fn decode(bytes: &[u8]) -> Result<Batch, Fault> {
     }
     if !reader.0.is_empty() {
         return Err(Fault::corrupt(format!(
-            "{} bytes after a batch",
+            "a Raft log entry has {} unexpected bytes after its last command",
             reader.0.len()
         )));
     }
@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
         let (head, rest) = self
             .0
             .split_at_checked(len)
-            .ok_or_else(|| Fault::corrupt("a batch ends early"))?;
+            .ok_or_else(|| Fault::corrupt("a Raft log entry ends in the middle of a command"))?;
         self.0 = rest;
         Ok(head)
     }
@@ -173,7 +173,7 @@ impl<'a> Reader<'a> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
         self.take(N)?
             .try_into()
-            .map_err(|_| Fault::corrupt("a batch ends early"))
+            .map_err(|_| Fault::corrupt("a Raft log entry ends in the middle of a command"))
     }
 }
 
@@ -259,6 +259,10 @@ macro_rules! commands {
             43, 1: Execution(ExecutionCommand::ProcessDue(ProcessDue));
             44, 1: Execution(ExecutionCommand::Replay(ReplayExecution));
             45, 1: Execution(ExecutionCommand::Reschedule(RescheduleExecution));
+            46, 1: Execution(ExecutionCommand::CreateBatch(CreateBatch));
+            47, 1: Execution(ExecutionCommand::SteerBatch(SteerBatch));
+            250, 1: Admin(AdminCommand::NoteHosts(NoteHosts));
+            251, 1: Admin(AdminCommand::RetireHost(RetireHost));
             60, 1: Lease(LeaseCommand::Grant(GrantLeases));
             61, 1: Lease(LeaseCommand::Report(ReportLeases));
             62, 1: Lease(LeaseCommand::Expire(ExpireLeases));

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::after::After;
+use crate::batch::AddToBatch;
+pub use crate::batch::{CreateBatch, SteerBatch};
 use crate::command::Expect;
 use crate::due::DueEntry;
 use crate::schedule::JobTemplate;
@@ -28,6 +30,10 @@ pub enum ExecutionCommand {
     Replay(ReplayExecution),
     /// Moves the time of one that waits.
     Reschedule(RescheduleExecution),
+    /// Creates a batch.
+    CreateBatch(Box<CreateBatch>),
+    /// Seals, cancels or retries a batch.
+    SteerBatch(SteerBatch),
 }
 
 /// A unique key with what to do when it is taken.
@@ -66,6 +72,8 @@ pub struct SubmitExecution {
     pub after: Option<After>,
     /// `due_at` was given as a calendar time, and is that plus this offset. `None`: it is the end of a delay.
     pub due_offset: Option<i64>,
+    /// The batch that it joins.
+    pub batch: Option<AddToBatch>,
 }
 
 /// Cancels an execution.
@@ -120,6 +128,6 @@ pub struct RescheduleExecution {
 /// An execution whose due time has not followed the latest correction of the clock does only that, whenever it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessDue {
-    /// Entries of kinds `Execution` and `StartDeadline`; at most [`DUE_ITEMS_MAX`].
+    /// Entries of kinds `Execution`, `StartDeadline`, `Alarm`, `Batch` and `Join`; at most [`DUE_ITEMS_MAX`].
     pub items: Vec<DueEntry>,
 }

@@ -7,6 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::batch::BatchState;
 use crate::due::DueEntry;
 use crate::execution::{AttemptOutcome, ExecutionState, FinalReason};
 use crate::lease::Lease;
@@ -268,6 +269,15 @@ pub enum Refusal {
     },
     /// It is about a plan or a managed object.
     Control(super::control::ControlRefusal),
+    /// The batch does not exist.
+    BatchNotFound,
+    /// The batch accepts no such member or action in this state.
+    BatchClosed { state: BatchState },
+    /// The schedule would run after itself.
+    ScheduleCycle {
+        /// From the schedule to itself; each one runs after the next.
+        path: Vec<ScheduleId>,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -308,6 +318,14 @@ pub enum Quota {
     IndexedLabels,
     /// Channels in the cluster.
     Channels,
+    /// Batches of a tenant that have not ended.
+    Batches,
+    /// Members of a batch.
+    BatchMembers,
+    /// Schedules that run after one schedule.
+    Followers,
+    /// Schedules in the cluster that others run after.
+    FollowedSchedules,
 }
 
 impl Quota {
@@ -331,6 +349,10 @@ impl Quota {
             Self::Brakes => "brakes_max",
             Self::Throttles => "throttles_max",
             Self::Channels => "channels_max",
+            Self::Batches => "open_batches_max",
+            Self::BatchMembers => "batch_members_max",
+            Self::Followers => "followers_max",
+            Self::FollowedSchedules => "followed_schedules_max",
             Self::IndexedLabels => "indexed_labels_max",
         }
     }
@@ -422,4 +444,19 @@ pub enum Effect {
     },
     /// A pause, limit, weight or queue changed: admission must look again at everything.
     ReviewAdmission,
+    /// Something happened to a batch, chain or host: count it.
+    NoteGroup(GroupEvent),
+}
+
+/// What the metrics count about batches, chains and hosts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupEvent {
+    /// A batch ended.
+    BatchEnded,
+    /// A host did not start its execution in time.
+    HostMissed,
+    /// A host was not recorded, because the limit is reached.
+    HostRejected,
+    /// This many nominal times did not run because of a parent.
+    ParentSkips(u64),
 }

@@ -178,7 +178,10 @@ impl Walk<'_> {
     fn link(&mut self, key: HistoryKey<'_>, bytes: &[u8]) -> Result<Checked, Fault> {
         let token = key.token();
         let Some(link) = exact::<AuditLink>(bytes) else {
-            return Ok(finding(token, "its link cannot be read".to_owned()));
+            return Ok(finding(
+                token,
+                "a link of the audit log's hash chain cannot be read".to_owned(),
+            ));
         };
         let (before, bucket) = std::mem::replace(&mut self.at.last, (link.point, key.bucket));
         let mut records = Vec::new();
@@ -198,14 +201,17 @@ impl Walk<'_> {
         let number = link.point.number;
         let problem = if records.len() < link.records.len() {
             Some(format!(
-                "a record of link {number} is missing or cannot be read"
+                "an audit record in link {number} of the hash chain is missing or cannot be read"
             ))
         } else if before.number.checked_add(1) != Some(number) {
-            Some(format!("link {number} follows link {}", before.number))
+            Some(format!(
+                "the hash chain has a gap: link {number} follows link {}",
+                before.number
+            ))
         } else if follow(before, token, &records) != link.point {
             Some(format!("link {number} does not match its hash"))
         } else {
-            (!is_anchored).then(|| format!("link {number} does not match its anchor"))
+            (!is_anchored).then(|| format!("link {number} does not match its anchor, the copy of its hash that is stored separately"))
         };
         Ok(Checked {
             token,
@@ -234,7 +240,7 @@ impl Walk<'_> {
         self.bytes += bytes.len();
         let record = value::decode::<AuditRecord>(bytes).ok();
         let problem = match record {
-            None => Some("a record cannot be read"),
+            None => Some("an audit record cannot be read"),
             Some(_) => (token >= self.at.chained_from)
                 .then_some("an audit record is missing from the hash chain"),
         };

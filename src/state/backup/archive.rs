@@ -130,7 +130,10 @@ impl Packing {
         let end = offset.saturating_add(width::to_u64(piece.len()));
         if end < file.len {
             if piece.is_empty() {
-                return Err(Fault::corrupt(format!("{} is short", file.name)));
+                return Err(Fault::corrupt(format!(
+                    "the file {} is shorter than the backup's manifest says",
+                    file.name
+                )));
             }
             return Ok((piece, Step::Content(place, end, sum)));
         }

@@ -23,6 +23,22 @@ impl Context<'_> {
         key
     }
 
+    /// Moves an owner's entry to `at`, or removes it. An entry that is due already stays if `at` is due too.
+    pub fn rearm(
+        &mut self,
+        (tenant, kind, id): (TenantNo, DueKind, &str),
+        key: &mut Option<DueKey>,
+        at: Option<Timestamp>,
+    ) {
+        if key.map(|key| key.at.max(self.now)) == at.map(|at| at.max(self.now)) {
+            return;
+        }
+        if let Some(key) = *key {
+            self.disarm(tenant, kind, id, key);
+        }
+        *key = at.map(|at| self.arm(tenant, kind, id, at));
+    }
+
     /// Takes an entry out of the due index. `early`: before its time, so the leader must be told.
     pub fn disarm(&mut self, tenant: TenantNo, kind: DueKind, id: &str, key: DueKey) {
         let entry = DueEntry {

@@ -18,6 +18,10 @@ impl Context<'_> {
     /// # Errors
     /// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
     pub fn offer(&mut self, execution: &mut Execution, line_at: Timestamp) -> Result<(), Fault> {
+        if execution.is_host_run() {
+            // No worker gets it: its batch does the work.
+            return crate::batches::host_runs::begin(self, execution);
+        }
         execution.state = ExecutionState::Ready;
         execution.state_since = self.now;
         execution.next_attempt_at = None;

@@ -224,5 +224,5 @@ fn verify_finds_one_that_nobody_will_tell() {
     damage.put(Family::Live, keys::execution(TENANT, &first), row);
     world.store.write(damage).unwrap();
     let report = crate::verify::verify(&world.store).unwrap();
-    assert!(report.problems[0].what.contains("will not tell it"));
+    assert!(report.problems[0].what.contains("as a dependent"));
 }

@@ -1,15 +1,16 @@
-//! Executions whose time has come, and the alarms of schedules.
+//! Executions whose time has come, the alarms of schedules, and the steps of batches and chains.
 
 use crate::apply::{Apply, Verdict};
 use crate::context::{Context, Counted};
-use crate::dependencies;
 use crate::finishing::{self, Final};
 use crate::notices::alarm;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
+use crate::{batches, chains, dependencies};
 use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_model::batch::STEP_MEMBERS;
 use punctual_model::command::executions::ProcessDue;
 use punctual_model::command::outcome::Outcome;
 use punctual_model::due::{DueEntry, DueKind};
@@ -21,7 +22,11 @@ use punctual_store::{Family, keys};
 /// owner moved.
 impl Apply for ProcessDue {
     fn weight(&self) -> usize {
-        self.items.len()
+        let weight = |entry: &DueEntry| match entry.kind {
+            DueKind::Batch => STEP_MEMBERS,
+            _ => 1,
+        };
+        self.items.iter().map(weight).sum()
     }
 
     fn tenant(&self, _: &Resident) -> Option<TenantNo> {
@@ -53,8 +58,11 @@ impl Apply for ProcessDue {
 
 fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
     let is_early = entry.key.at > context.now && !planted("ready_before_its_time");
-    if entry.kind == DueKind::Alarm {
-        return Ok(!is_early && alarm::look(context, entry)?);
+    match entry.kind {
+        DueKind::Alarm => return Ok(!is_early && alarm::look(context, entry)?),
+        DueKind::Batch => return Ok(!is_early && batches::step(context, entry)?),
+        DueKind::Join => return Ok(!is_early && chains::step(context, entry)?),
+        _ => {}
     }
     let Ok(id) = ExecutionId::new(&entry.id) else {
         return Ok(false);
@@ -85,8 +93,12 @@ fn process(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
             }
         }
         (ExecutionState::Ready, DueKind::StartDeadline) => {
+            let has_time = execution
+                .total_deadline()
+                .is_none_or(|end| end > context.now);
             let end = match execution.started_at {
                 None => not_started(),
+                Some(_) if execution.host().is_some() && has_time => not_started(),
                 Some(_) => out_of_time(),
             };
             finishing::finish(context, execution, end)?;

@@ -1,14 +1,16 @@
 //! Running a dead letter again: once, unless somebody insists.
 
 use super::submit::submitted;
-use super::{NewExecution, create};
+use super::{NewExecution, create_linked};
 use crate::apply::{Apply, Verdict};
+use crate::batches::host_runs;
 use crate::context::Context;
-use crate::dependencies;
 use crate::firing::overlap;
+use crate::history::Place;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::schedules;
+use crate::{chains, dependencies};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::command::executions::ReplayExecution;
@@ -41,7 +43,7 @@ impl Apply for ReplayExecution {
             };
             return Err(Refusal::NotDeadLettered { state }.into());
         }
-        let Some((class, bucket, mut done)) = context.final_execution(tenant, &self.id)? else {
+        let Some((class, bucket, done)) = context.final_execution(tenant, &self.id)? else {
             return Err(Refusal::ExecutionNotFound.into());
         };
         let state = done.execution.state;
@@ -52,20 +54,42 @@ impl Apply for ReplayExecution {
         if let Some(replay) = done.replayed_as.clone().filter(|_| !self.force) {
             return Ok(submitted(Written::Existing, tenant, replay));
         }
-        let schedule = schedule_of(context, &done.execution)?;
-        may_run_again(context, &done.execution, schedule.as_ref())??;
-        let execution = run_again(context, &done, self)??;
-        if let Some((schedule, mut status)) = schedule {
-            schedules::take_on(context, &schedule, &mut status, execution.clone());
-            schedules::store_status(context, &schedule, &status)?;
-        }
-        done.replayed_as = Some(execution.clone());
-        let key = keys::final_execution(class, bucket, tenant, &self.id);
-        context.put(Family::History, key, &done)?;
+        let execution = replay(
+            context,
+            ((class, bucket), done),
+            (self.force, self.traceparent.clone()),
+        )??;
         let target = context.execution_name(tenant, &self.id);
         context.audit(tenant, "execution.replay", target)?;
         Ok(submitted(Written::Created, tenant, execution))
     }
+}
+
+/// Runs a finished execution again, and notes that in its history row. With `force` it does not wait for dependencies.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn replay(
+    context: &mut Context<'_>,
+    ((class, bucket), mut done): (Place, FinalExecution),
+    (force, traceparent): (bool, Option<String>),
+) -> Result<Result<ExecutionId, Refusal>, Fault> {
+    let schedule = schedule_of(context, &done.execution)?;
+    let created = match may_run_again(context, &done.execution, schedule.as_ref())? {
+        Ok(()) => run_again(context, &done, force, traceparent)?,
+        Err(refusal) => Err(refusal),
+    };
+    let Ok(execution) = &created else {
+        return Ok(created);
+    };
+    if let Some((schedule, mut status)) = schedule {
+        schedules::take_on(context, &schedule, &mut status, execution.clone());
+        schedules::store_status(context, &schedule, &status)?;
+    }
+    done.replayed_as = Some(execution.clone());
+    let key = keys::final_execution(class, bucket, done.execution.tenant, &done.execution.id);
+    context.put(Family::History, key, &done)?;
+    Ok(created)
 }
 
 /// The schedule whose occurrence a dead letter stands for, if it is still there.
@@ -73,7 +97,7 @@ fn schedule_of(
     context: &Context<'_>,
     dead: &Execution,
 ) -> Result<Option<(Schedule, ScheduleStatus)>, Fault> {
-    let Some(occurrence) = &dead.occurrence else {
+    let Some(occurrence) = dead.run_of() else {
         return Ok(None);
     };
     let found = schedules::load(context, dead.tenant, &occurrence.schedule)?;
@@ -86,6 +110,9 @@ fn may_run_again(
     dead: &Execution,
     schedule: Option<&(Schedule, ScheduleStatus)>,
 ) -> Result<Result<(), Refusal>, Fault> {
+    if let Err(refusal) = host_runs::check_replay(context, dead)? {
+        return Ok(Err(refusal));
+    }
     if let Some(unique) = &dead.unique_key {
         let row = keys::unique(dead.tenant, unique);
         if let Some(UniqueHolder {
@@ -115,14 +142,15 @@ fn may_run_again(
 fn run_again(
     context: &mut Context<'_>,
     done: &FinalExecution,
-    command: &ReplayExecution,
+    force: bool,
+    traceparent: Option<String>,
 ) -> Result<Result<ExecutionId, Refusal>, Fault> {
     let dead = &done.execution;
     let Some(queue) = context.state.queue_name(dead.queue).cloned() else {
         return Ok(Err(Refusal::QueueNotFound));
     };
     let awaited = match dependencies::look_up_again(context, dead)? {
-        _ if command.force => None,
+        _ if force => None,
         Ok(awaited) => awaited,
         Err(refusal) => return Ok(Err(refusal)),
     };
@@ -140,13 +168,14 @@ fn run_again(
         template,
         due_at: context.now,
         unique_key: dead.unique_key.clone(),
-        traceparent: command.traceparent.clone(),
+        traceparent,
         fingerprint: 0,
         replay_of: Some(dead.id.clone()),
         buffered: false,
         awaited,
     };
-    create(context, new)
+    let links = chains::links_of_replay(context, dead);
+    create_linked(context, new, links)
 }
 
 #[cfg(test)]

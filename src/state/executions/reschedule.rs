@@ -52,7 +52,8 @@ impl Apply for RescheduleExecution {
             let blocker = overlap::blocker_of(context, &execution)?;
             return Err(Refusal::Overlap { blocker }.into());
         }
-        let is_leased = context.state.lease(tenant, &self.id).is_some();
+        let is_on_hosts = execution.is_host_run() && execution.started_at.is_some();
+        let is_leased = is_on_hosts || context.state.lease(tenant, &self.id).is_some();
         if is_leased && self.due_at.is_some() {
             return Err(Refusal::Leased.into());
         }

@@ -5,7 +5,7 @@ use crate::apply::{Apply, Verdict};
 use crate::context::Context;
 use crate::prefetch::Rows;
 use crate::resident::Resident;
-use crate::{cancel, dependencies, history};
+use crate::{batches, cancel, dependencies, history};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, TenantNo};
 use punctual_model::after::{After, Otherwise, RunIf};
@@ -40,6 +40,9 @@ impl Apply for SubmitExecution {
         for id in self.after.iter().flat_map(|after| &after.executions) {
             rows.execution(tenant, id);
         }
+        if let Some(add) = &self.batch {
+            rows.add(Family::Live, keys::batch(tenant, &add.batch));
+        }
         if let Some(unique) = &self.unique {
             rows.add(Family::Keys, keys::unique(tenant, &unique.key));
         }
@@ -59,6 +62,10 @@ impl Apply for SubmitExecution {
             Taken::Refused(refusal) => return Err(refusal.into()),
             Taken::Existing(id) => return Ok(submitted(Written::Existing, tenant, id)),
             Taken::Replaceable(former, after) => (Some(*former), after),
+        };
+        let links = match &self.batch {
+            Some(add) => Some(batches::admit(context, tenant, add)??),
+            None => None,
         };
         context.queue_admits(&self.queue, tenant)?;
         let queue = context.queue(&self.queue);
@@ -95,13 +102,13 @@ impl Apply for SubmitExecution {
             awaited,
         };
         // The room was found above, and nothing has taken it since.
-        let id = create_timed(context, new, self.due_offset)??;
+        let id = create_timed(context, new, links, self.due_offset)??;
         Ok(submitted(written, tenant, id))
     }
 }
 
 /// The answer of whatever makes or finds an execution.
-pub(super) const fn submitted(
+pub(crate) const fn submitted(
     written: Written,
     tenant: TenantNo,
     execution: ExecutionId,

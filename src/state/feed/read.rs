@@ -101,7 +101,8 @@ impl FeedPage {
         left: &mut Size,
         keep: &impl Fn(&FeedEvent) -> bool,
     ) -> Result<(), Fault> {
-        let key = HistoryKey::read(key).ok_or_else(|| Fault::corrupt("the key of events"))?;
+        let key = HistoryKey::read(key)
+            .ok_or_else(|| Fault::corrupt("a key in the change feed cannot be decoded"))?;
         let row: FeedRow = value::decode(bytes)?;
         for (found, event) in row.events.into_iter().zip(key.slot()..) {
             let position = FeedPosition {

@@ -8,6 +8,7 @@ use crate::prefetch::Rows;
 use crate::resident::Resident;
 use crate::schedules;
 use punctual_base::ids::TenantNo;
+use punctual_model::batch::Links;
 use punctual_model::command::operations::BackfillOccurrence;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Cause, OccurrenceRef};
@@ -61,7 +62,8 @@ impl Apply for BackfillOccurrence {
             buffered: false,
             awaited: None,
         };
-        let execution = executions::create(context, new)??;
+        let execution =
+            executions::create_linked(context, new, Links::of_schedule(&schedule.spec))??;
         schedules::take_on(context, &schedule, &mut status, execution.clone());
         schedules::store_status(context, &schedule, &status)?;
         Ok(Outcome::Submitted {

@@ -119,15 +119,8 @@ fn displace(
     status.open.retain(|open| open != id);
     status.buffered.retain(|buffered| buffered != id);
     if let Some(nominal_at) = never_ran(&ended.done.execution) {
-        let record = SkipRecord {
-            from: nominal_at,
-            to: nominal_at,
-            count: 1,
-            at_least: false,
-            reason: SkipReason::Overlap,
-            blocker: running(status).next().or(status.open.last()).cloned(),
-            local: None,
-        };
+        let blocker = running(status).next().or(status.open.last()).cloned();
+        let record = SkipRecord::single(nominal_at, SkipReason::Overlap, blocker);
         status.created_count = status.created_count.saturating_sub(1);
         // It stands alone: executions were created between it and its neighbours.
         status.last_skip = None;
@@ -144,7 +137,8 @@ fn displace(
 fn never_ran(execution: &Execution) -> Option<punctual_base::time::Timestamp> {
     let is_by_rule = matches!(execution.cause, Cause::Due | Cause::CatchUp);
     let occurrence = execution.occurrence.as_ref()?;
-    let is_new = execution.attempts.is_empty();
+    let is_on_hosts = execution.is_host_run() && execution.started_at.is_some();
+    let is_new = execution.attempts.is_empty() && !is_on_hosts;
     occurrence.nominal_at.filter(|_| is_by_rule && is_new)
 }
 

@@ -2,8 +2,9 @@
 
 use crate::context::Context;
 use crate::history::KEEP_OTHER;
-use crate::notices;
+use crate::{chains, notices};
 use punctual_base::fault::Fault;
+use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Effect;
 use punctual_model::history::LedgerRow;
 use punctual_model::retention::RetentionClass;
@@ -32,12 +33,12 @@ pub(crate) fn record(
     });
     let (whole, key) = match status.last_skip.take() {
         Some(last)
-            if key_of(context, schedule, &last.record) == last.key
+            if key_of(context.now, schedule, &last.record) == last.key
                 && are_neighbours(&last.record, record) =>
         {
             (joined(last.record, record), last.key)
         }
-        _ => (record.clone(), key_of(context, schedule, record)),
+        _ => (record.clone(), key_of(context.now, schedule, record)),
     };
     let row = LedgerRow::Skipped {
         incarnation: schedule.incarnation,
@@ -45,14 +46,15 @@ pub(crate) fn record(
     };
     context.put(Family::History, key.clone(), &row)?;
     status.last_skip = Some(LastSkip { key, record: whole });
+    chains::note_skip(context, schedule, record)?;
     notices::of_skip(context, schedule, status, record)
 }
 
-/// Where a record that is first written now belongs.
-fn key_of(context: &Context<'_>, schedule: &Schedule, record: &SkipRecord) -> Vec<u8> {
+/// The key of a record that is first written at `now`.
+pub(crate) fn key_of(now: Timestamp, schedule: &Schedule, record: &SkipRecord) -> Vec<u8> {
     let class = RetentionClass::for_span(KEEP_OTHER);
     keys::ledger_skip(
-        (class, class.bucket(context.now)),
+        (class, class.bucket(now)),
         schedule.tenant,
         &schedule.id,
         (record.from, schedule.incarnation),

@@ -8,6 +8,7 @@ use punctual_base::canary::planted;
 use punctual_base::fault::Fault;
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
+use punctual_model::batch::Links;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::{STEPS_MAX, Step};
 use punctual_model::execution::{Cause, OccurrenceRef};
@@ -83,25 +84,49 @@ fn create(
     (previous, planned): (Option<Timestamp>, Planned),
     cause: Cause,
 ) -> Result<Result<ExecutionId, SkipRecord>, Fault> {
-    let skip = |reason, blocker| SkipRecord {
-        from: planned.nominal_at,
-        to: planned.nominal_at,
-        count: 1,
-        at_least: false,
-        reason,
-        blocker,
-        local: None,
-    };
-    if status.ran_until(planned.nominal_at).is_some() && !planted("set_back_fires_again") {
-        return Ok(Err(skip(SkipReason::Superseded, None)));
+    let at = planned.nominal_at;
+    if status.ran_until(at).is_some() && !planted("set_back_fires_again") {
+        return Ok(Err(SkipRecord::single(at, SkipReason::Superseded, None)));
     }
     if context.state.cluster.level() >= 2 {
-        status.note_run(previous, planned.nominal_at);
+        status.note_run(previous, at);
     }
+    let run = NewRun {
+        nominal_at: Some(at),
+        cause,
+        due_at: context.state.cluster.corrections.logged(planned.due_at),
+        links: Links::of_schedule(&schedule.spec),
+    };
+    let started = start(context, schedule, status, run)?;
+    Ok(started.map_err(|(reason, blocker)| SkipRecord::single(at, reason, blocker)))
+}
+
+/// A run of a schedule that its rule calls for.
+pub(crate) struct NewRun {
+    /// `None` in a chain that was triggered manually.
+    pub(crate) nominal_at: Option<Timestamp>,
+    pub(crate) cause: Cause,
+    pub(crate) due_at: Timestamp,
+    pub(crate) links: Option<Box<Links>>,
+}
+
+/// Why a run was not created, and the open execution in its way.
+type NotStarted = (SkipReason, Option<ExecutionId>);
+
+/// Creates a run under the schedule's overlap policy. The caller writes the status, and records a skip.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn start(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    status: &mut ScheduleStatus,
+    run: NewRun,
+) -> Result<Result<ExecutionId, NotStarted>, Fault> {
     let policy = schedule.spec.overlap;
     let buffered = match overlap::judge(policy, status) {
         Ok(buffered) => buffered,
-        Err(blocker) => return Ok(Err(skip(SkipReason::Overlap, Some(blocker)))),
+        Err(blocker) => return Ok(Err((SkipReason::Overlap, Some(blocker)))),
     };
     let new = NewExecution {
         tenant: schedule.tenant,
@@ -111,11 +136,11 @@ fn create(
             schedule: schedule.id.clone(),
             incarnation: schedule.incarnation,
             generation: schedule.generation,
-            nominal_at: Some(planned.nominal_at),
+            nominal_at: run.nominal_at,
         }),
-        cause,
+        cause: run.cause,
         template: schedule.spec.template.clone(),
-        due_at: context.state.cluster.corrections.logged(planned.due_at),
+        due_at: run.due_at,
         unique_key: None,
         traceparent: None,
         fingerprint: 0,
@@ -123,10 +148,12 @@ fn create(
         buffered,
         awaited: None,
     };
-    match executions::create(context, new)? {
+    match executions::create_linked(context, new, run.links)? {
         Ok(execution) => {
             status.open.push(execution.clone());
-            status.created_count = status.created_count.saturating_add(1);
+            status.created_count = status
+                .created_count
+                .saturating_add(run.nominal_at.is_some().into());
             status.last_skip = None;
             if buffered {
                 overlap::enter(context, schedule, status, policy)?;
@@ -134,7 +161,7 @@ fn create(
             Ok(Ok(execution))
         }
         Err(Refusal::QuotaExceeded { .. } | Refusal::QueueNotAllowed) => {
-            Ok(Err(skip(SkipReason::Quota, None)))
+            Ok(Err((SkipReason::Quota, None)))
         }
         Err(refusal) => Err(Fault::invariant(format!(
             "an occurrence of {} cannot be created: {refusal:?}",

@@ -62,7 +62,9 @@ pub(crate) fn decompress(chunk: &LogChunk) -> Result<Vec<u8>, Fault> {
     let mut bytes = vec![0; len.min(CHUNK_BYTES_MAX)];
     match lz4_flex::block::decompress_into(&chunk.compressed, &mut bytes) {
         Ok(written) if written == len => Ok(bytes),
-        _ => Err(Fault::corrupt("a log chunk does not decompress")),
+        _ => Err(Fault::corrupt(
+            "a stored chunk of a job's log cannot be decompressed",
+        )),
     }
 }
 

@@ -243,6 +243,13 @@ fn ended<'a>(told: &mut Event<'a>, done: &'a FinalExecution) -> String {
             format!("{due}succeeded and has recovered")
         }
         ExecutionState::Succeeded => format!("{due}succeeded"),
+        _ if execution.is_host_run() && !done.result.is_empty() => {
+            let summary: Reported<'_> = serde_json::from_slice(&done.result).unwrap_or_default();
+            let message = summary.message.unwrap_or_default().into_owned();
+            let text = format!("{due}did not succeed: {message}");
+            told.error = Some(message);
+            text
+        }
         ExecutionState::Expired => format!("{due}was not started in time and has expired"),
         _ => {
             let error = error(done);

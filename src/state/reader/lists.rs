@@ -8,6 +8,7 @@
 //! 3. History is merged over its buckets by the end of the key (id or nominal time), newest first.
 
 mod audit;
+mod batches;
 mod dead_letters;
 mod groups;
 mod labels;

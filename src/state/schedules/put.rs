@@ -3,6 +3,7 @@
 use super::{answer, disarm, follow, follow_anew, leads_on, load, seen, store, target};
 use crate::almanac;
 use crate::apply::{Apply, Verdict};
+use crate::chains::followers;
 use crate::checks;
 use crate::context::Context;
 use crate::firing::{overlap, skips, steps};
@@ -56,6 +57,7 @@ impl Apply for PutSchedule {
             return Err(Refusal::Superseded.into());
         }
         room_for(context, tenant, self, present.is_none())?;
+        followers::check(context.state, tenant, &self.id, &self.spec.rule)?;
         if present.is_none() {
             let name = crate::control::schedule(&self.tenant, &self.id);
             crate::control::room_for_schedule(context, &name)??;
@@ -182,6 +184,7 @@ fn create(context: &mut Context<'_>, tenant: TenantNo, command: &PutSchedule) ->
     status.offset = context.state.cluster.corrections.offset();
     status.basis = command.basis;
     almanac::count(context, tenant, &schedule.spec.rule, 1)?;
+    followers::add(context, &schedule)?;
     follow(context, &schedule, &mut status, &command.plan);
     alarm::define(context, &schedule, &mut status);
     store(context, &schedule, &status)?;
@@ -218,6 +221,8 @@ fn replace(
     status.basis = command.basis;
     almanac::count(context, former.tenant, &former.spec.rule, -1)?;
     almanac::count(context, former.tenant, &schedule.spec.rule, 1)?;
+    followers::remove(context, former)?;
+    followers::add(context, &schedule)?;
     for record in &command.dropped {
         skips::record(context, former, &mut status, record)?;
     }

@@ -3,6 +3,7 @@
 use super::{answer, disarm, load, target};
 use crate::almanac;
 use crate::apply::{Apply, Verdict};
+use crate::chains::followers;
 use crate::checks;
 use crate::context::Context;
 use crate::finishing::{self, Final};
@@ -106,6 +107,7 @@ fn erase(
     disarm(context, schedule, &mut status);
     let (tenant, id) = (schedule.tenant, &schedule.id);
     almanac::count(context, tenant, &schedule.spec.rule, -1)?;
+    followers::remove(context, schedule)?;
     alarm::remove(context, tenant, id, &mut status);
     context.delete(Family::Live, keys::schedule(tenant, id));
     context.delete(Family::Live, keys::status(tenant, id));

@@ -57,6 +57,7 @@ pub(crate) fn skip(from: Timestamp, to: Timestamp, count: u64, reason: SkipReaso
         reason,
         blocker: None,
         local: None,
+        parent: None,
     }
 }
 

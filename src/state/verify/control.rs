@@ -29,7 +29,10 @@ impl Check<'_> {
     pub(super) fn control(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Fault> {
         let what = match self.is_linked(key, bytes) {
             Ok(true) => return Ok(()),
-            Ok(false) => "it does not agree with the other rows of its resource or plan".to_owned(),
+            Ok(false) => {
+                "the row is inconsistent with the other rows of the same managed resource or plan"
+                    .to_owned()
+            }
             Err(Fault::Corrupt(why)) => why,
             Err(fault) => return Err(fault),
         };

@@ -67,10 +67,11 @@ impl Check<'_> {
                 },
                 Some(&keys::LABEL) => check.label_entry(family, key),
                 Some(&keys::STATUS) => check.status(key),
+                Some(tag) if super::groups::TAGS.contains(tag) => check.group_row(key, bytes),
                 _ => {
                     check.problem(
                         || row_name(family, key),
-                        "nothing of this name is stored here",
+                        "the row's key has an unknown type",
                     );
                     Ok(())
                 }
@@ -83,7 +84,10 @@ impl Check<'_> {
         self.is_indexed((Family::Live, key), execution)?;
         let name = || name(execution);
         if key != keys::execution(execution.tenant, &execution.id) {
-            self.problem(name, "its key is another one's");
+            self.problem(
+                name,
+                "the row is stored under a key that does not match its content",
+            );
         }
         self.usage.entry(execution.tenant).or_default().open += 1;
         if self
@@ -109,12 +113,18 @@ impl Check<'_> {
         if let Some(entry) = due_of(execution)
             && self.has_due(&entry)?
         {
-            self.problem(name, "it is leased and in the due index");
+            self.problem(
+                name,
+                "the execution is running, but still has a timer in the due index",
+            );
         }
         if let Some(key) = line_of(execution)
             && self.view.get(Family::Lines, &key)?.is_some()
         {
-            self.problem(name, "it is leased and in a line");
+            self.problem(
+                name,
+                "the execution is running, but is still in a ready queue",
+            );
         }
         Ok(())
     }
@@ -133,7 +143,13 @@ impl Check<'_> {
             (ExecutionState::Ready, false) => counts.ready += 1,
             (state, parked) => {
                 let parked = if parked { " and parked" } else { "" };
-                self.problem(name, format!("it is open and {}{parked}", state.as_str()));
+                self.problem(
+                    name,
+                    format!(
+                        "the execution is stored as waiting to run, but its state is {}{parked}",
+                        state.as_str()
+                    ),
+                );
                 return Ok(());
             }
         }
@@ -152,16 +168,19 @@ impl Check<'_> {
                 None => false,
             };
             if !there {
-                self.problem(name, "it is ready and in no line");
+                self.problem(name, "the execution is ready, but is missing from its queue, so no worker can claim it");
             }
         }
         match due_of(execution) {
             Some(entry) if !self.has_due(&entry)? => {
-                self.problem(name, format!("its due entry is missing: {entry:?}"));
+                self.problem(name, format!("the execution will not become due, because its due index entry is missing: {entry:?}"));
             }
             None if execution.verdict() == Verdict::Waits => {}
+            None if execution.is_host_run() && execution.started_at.is_some() => {
+                self.has_batch(execution)?
+            }
             None if execution.state != ExecutionState::Ready && !execution.buffered => {
-                self.problem(name, "nothing will wake it: it has no due entry");
+                self.problem(name, "the execution will never become ready, because it has no timer in the due index");
             }
             _ => {}
         }
@@ -172,7 +191,10 @@ impl Check<'_> {
     fn dependencies(&mut self, execution: &Execution) -> Result<(), Fault> {
         let name = || name(execution);
         if execution.verdict() != Verdict::Met && execution.state != ExecutionState::Waiting {
-            self.problem(name, "it does not wait for its dependencies");
+            self.problem(
+                name,
+                "the execution is not waiting, although its dependencies are not met",
+            );
         }
         let awaited = execution
             .awaited
@@ -182,7 +204,12 @@ impl Check<'_> {
             let first: Option<Execution> =
                 self.read(Family::Live, &keys::execution(execution.tenant, id))?;
             if first.is_none_or(|first| !first.dependents.contains(&execution.id)) {
-                self.problem(name, format!("it waits for {id}, which will not tell it"));
+                self.problem(
+                    name,
+                    format!(
+                        "the execution waits for {id}, but {id} does not list it as a dependent"
+                    ),
+                );
             }
         }
         Ok(())
@@ -197,7 +224,10 @@ impl Check<'_> {
                 .get(Family::Body, &keys::body(tenant, &execution.id))?;
             let len = body.map(|body| body.len() as u64);
             if len != Some(u64::from(payload_len(execution))) {
-                self.problem(name, "its body is missing or of another size");
+                self.problem(
+                    name,
+                    "the execution's payload is missing or has the wrong size",
+                );
             }
         }
         if let Some(key) = &execution.unique_key {
@@ -206,7 +236,10 @@ impl Check<'_> {
             if holder.is_none_or(|row| {
                 row.execution != execution.id && row.next.as_ref() != Some(&execution.id)
             }) {
-                self.problem(name, "it does not hold its unique key");
+                self.problem(
+                    name,
+                    "the execution has a unique key, but is not recorded as that key's holder",
+                );
             }
         }
         if execution.chosen_id {
@@ -215,7 +248,7 @@ impl Check<'_> {
             if pointer.is_none_or(|pointer| pointer.history.is_some()) {
                 self.problem(
                     name,
-                    "its id was chosen and no pointer says that it is open",
+                    "the execution has a client-chosen id, but the id index does not list it as open",
                 );
             }
         }
@@ -224,7 +257,7 @@ impl Check<'_> {
 
     /// A schedule of the same incarnation holds it open.
     fn is_known(&mut self, execution: &Execution) -> Result<(), Fault> {
-        let Some(occurrence) = &execution.occurrence else {
+        let Some(occurrence) = execution.run_of() else {
             return Ok(());
         };
         let (tenant, id) = (execution.tenant, &occurrence.schedule);
@@ -233,7 +266,7 @@ impl Check<'_> {
             if execution.buffered {
                 self.problem(
                     || name(execution),
-                    "it waits for others of a schedule that is gone",
+                    "the execution waits for earlier runs of a schedule that no longer exists",
                 );
             }
             return Ok(());
@@ -244,10 +277,13 @@ impl Check<'_> {
             (holds(&status.open), holds(&status.buffered))
         });
         if !is_open {
-            self.problem(|| name(execution), "its schedule does not hold it open");
+            self.problem(
+                || name(execution),
+                "the execution is missing from its schedule's list of open executions",
+            );
         }
         if is_buffered != execution.buffered {
-            self.problem(|| name(execution), "its schedule will not start it");
+            self.problem(|| name(execution), "the execution and its schedule disagree on whether it is waiting for an earlier run");
         }
         Ok(())
     }
@@ -260,17 +296,26 @@ impl Check<'_> {
             &keys::execution(lease.tenant, &lease.execution),
         )?;
         match row {
-            None => self.problem(name, "its execution is not open"),
+            None => self.problem(
+                name,
+                "the lease belongs to an execution that has finished or does not exist",
+            ),
             Some(row) if row.queue != lease.queue => {
-                self.problem(name, "its execution is in another queue");
+                self.problem(name, "the lease and its execution name different queues");
             }
             Some(_) => {}
         }
         if key != keys::lease(lease.tenant, &lease.execution) {
-            self.problem(name, "its key is another one's");
+            self.problem(
+                name,
+                "the row is stored under a key that does not match its content",
+            );
         }
         if lease.fencing_token > crate::replica::token_of(self.resident) {
-            self.problem(name, "its token comes from the future");
+            self.problem(
+                name,
+                "the lease's fencing token is higher than any that the cluster has issued",
+            );
         }
         Ok(())
     }
@@ -288,6 +333,7 @@ impl Check<'_> {
                 let row: Option<Execution> = self.read(Family::Live, &key.concat())?;
                 Ok(row.as_ref().and_then(due_of).as_ref() == Some(entry))
             }
+            DueKind::Batch | DueKind::Join => self.group_wants(entry),
             DueKind::Occurrence | DueKind::Removal | DueKind::PauseEnd | DueKind::Alarm => {
                 let Ok(id) = ScheduleId::new(&entry.id) else {
                     return Ok(false);

@@ -49,7 +49,7 @@ impl Check<'_> {
                 let name = || row_name(due::family(level), key);
                 let entry = due::decode(level, key);
                 let Some(entry) = entry.filter(|entry| due::encode(entry) == key) else {
-                    check.problem(name, "not the key of a due entry");
+                    check.problem(name, "a key in the due index cannot be decoded");
                     return Ok(());
                 };
                 let is_live = from.is_none_or(|from| entry.key.at >= from);

@@ -23,7 +23,10 @@ impl Check<'_> {
             state == LabelState::Ready
         }) {
             if self.view.get(family, &entry)?.is_none() {
-                self.problem(|| row_name(family, key), "it is missing from a label index");
+                self.problem(
+                    || row_name(family, key),
+                    "the execution is missing from the index of one of its labels",
+                );
             }
         }
         Ok(())
@@ -34,7 +37,7 @@ impl Check<'_> {
         self.count("label index entries");
         let mut belongs = false;
         if let Some((place, tenant, rest)) = parts(in_family, key)
-            && let Some(Ok(id)) = keys::read_label_entry(rest).map(|(_, id)| ExecutionId::new(id))
+            && let Some(Ok(id)) = keys::read_label_entry(rest).map(ExecutionId::new)
         {
             let execution: Option<Execution> = match place {
                 None => self.read(family(place), &keys::execution(tenant, &id))?,
@@ -48,7 +51,7 @@ impl Check<'_> {
             belongs = own.is_some_and(|own| own.iter().any(|entry| entry == key));
         }
         if !belongs {
-            let what = "no execution has this indexed label";
+            let what = "the label index entry points to no execution with that label";
             self.problem(|| row_name(in_family, key), what);
         }
         Ok(())

@@ -17,7 +17,10 @@ impl Check<'_> {
         self.each_with(Family::Body, &[keys::LOG_EXPIRY], |check, key, bytes| {
             if let Some(row) = check.decode::<LogExpiry>(Family::Body, key, bytes)? {
                 if keys::log_expiry(&row) != key {
-                    check.problem(|| row_name(Family::Body, key), "its key is another one's");
+                    check.problem(
+                        || row_name(Family::Body, key),
+                        "the row is stored under a key that does not match its content",
+                    );
                 }
                 expiring.insert((row.tenant, row.execution, row.tokens));
             }
@@ -33,7 +36,7 @@ impl Check<'_> {
                 keys::log_chunk(*tenant, id, *token, chunk.end()) == key
             });
             let Some((tenant, id, token)) = owner.filter(|_| decompress(&chunk).is_ok()) else {
-                check.problem(name, "a log chunk that cannot be read");
+                check.problem(name, "a chunk of a job's log cannot be read");
                 return Ok(());
             };
             let earlier = (tenant, id.clone(), (0, 0))..=(tenant, id.clone(), (token, u64::MAX));
@@ -41,7 +44,10 @@ impl Check<'_> {
                 .range(earlier)
                 .any(|(_, _, tokens)| token <= tokens.1);
             if !expires && !check.is_of_open_execution(tenant, &id, token)? {
-                check.problem(name, "a log chunk that would never expire");
+                check.problem(
+                    name,
+                    "a chunk of a job's log has no expiry record, so it would never be deleted",
+                );
             }
             Ok(())
         })

@@ -32,7 +32,7 @@ impl Check<'_> {
             if row.is_none_or(|row| row.payload == StoredPayload::Inline) {
                 check.problem(
                     || row_name(Family::Body, key),
-                    "a body of no open execution",
+                    "the stored payload belongs to no open execution",
                 );
             }
             Ok(())
@@ -50,7 +50,7 @@ impl Check<'_> {
                     .map(drop)
             }
             _ => {
-                let what = "nothing of this name is stored here";
+                let what = "the row's key has an unknown type";
                 check.problem(|| row_name(Family::Keys, key), what);
                 Ok(())
             }
@@ -70,7 +70,9 @@ impl Check<'_> {
                 .and_then(|row| row.unique_key)
                 .is_some_and(|name| keys::unique(TenantNo(tenant), &name) == key);
             if !holds {
-                let what = format!("{id} holds it and is not open");
+                let what = format!(
+                    "the unique key is held by {id}, which is not an open execution with that key"
+                );
                 self.problem(|| row_name(Family::Keys, key), what);
             }
         }
@@ -83,7 +85,10 @@ impl Check<'_> {
             return Ok(());
         };
         let Some((tenant, id)) = owner_of_pointer(key) else {
-            self.problem(|| row_name(Family::Keys, key), "not the key of a pointer");
+            self.problem(
+                || row_name(Family::Keys, key),
+                "a key in the index of client-chosen ids cannot be decoded",
+            );
             return Ok(());
         };
         let there = match chosen.history {
@@ -101,7 +106,10 @@ impl Check<'_> {
         };
         if !there {
             let name = || format!("chosen id {}/{id}", tenant.0);
-            self.problem(name, "its execution is not where it says");
+            self.problem(
+                name,
+                "the id index points to an execution that does not exist",
+            );
         }
         Ok(())
     }
@@ -116,7 +124,10 @@ impl Check<'_> {
         self.is_indexed((Family::History, key), execution)?;
         let name = || row_name(Family::History, key);
         if !execution.state.is_final() {
-            self.problem(name, "it is not final");
+            self.problem(
+                name,
+                "the execution is stored in the history, but has not finished",
+            );
         }
         if let Some(group) = row.error_group {
             let place = (
@@ -131,7 +142,10 @@ impl Check<'_> {
             let pointer: Option<ChosenId> = self.read(Family::Keys, &pointer)?;
             let place = key.first().map(|class| (*class, number(key, 1)));
             if pointer.is_none_or(|pointer| pointer.history != place) {
-                self.problem(name, "its id was chosen and no pointer leads to it");
+                self.problem(
+                    name,
+                    "the execution has a client-chosen id, but the id index does not point to it",
+                );
             }
         }
         Ok(())
@@ -201,7 +215,7 @@ impl Check<'_> {
                         .map(drop)
                 }
                 _ => {
-                    let what = "nothing of this name is stored here";
+                    let what = "the row's key has an unknown type";
                     check.problem(|| row_name(Family::History, key), what);
                     Ok(())
                 }

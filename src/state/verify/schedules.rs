@@ -47,16 +47,17 @@ impl Check<'_> {
     /// The row of a schedule's definition, with its status.
     pub(super) fn schedule(&mut self, key: &[u8], schedule: &Schedule) -> Result<(), Fault> {
         self.count("schedules");
+        self.is_listed_as_follower(schedule);
         let (tenant, id) = (schedule.tenant, &schedule.id);
         let name = || format!("schedule {}/{id}", tenant.0);
         if key != keys::schedule(tenant, id) {
             self.problem(name, "the row is stored under the key of another schedule");
         }
         if !self.resident.tenants.contains_key(&tenant) {
-            self.problem(name, "its tenant does not exist");
+            self.problem(name, "the row refers to a tenant that does not exist");
         }
         if !self.resident.queues.contains_key(&schedule.queue) {
-            self.problem(name, "its queue does not exist");
+            self.problem(name, "the schedule's queue does not exist");
         }
         self.counts
             .entry((schedule.queue, tenant))
@@ -69,11 +70,14 @@ impl Check<'_> {
                 .entry((tenant, calendar.clone()))
                 .or_default() += 1;
             if self.resident.almanac.versions(tenant, calendar).is_empty() {
-                self.problem(name, format!("its calendar {calendar} does not exist"));
+                self.problem(
+                    name,
+                    format!("the schedule's calendar {calendar} does not exist"),
+                );
             }
         }
         match self.read::<ScheduleStatus>(Family::Live, &keys::status(tenant, id))? {
-            None => self.problem(name, "it has no status"),
+            None => self.problem(name, "the schedule has no status row"),
             Some(status) => {
                 self.next_event(schedule, &status)?;
                 for execution in &status.open {
@@ -82,7 +86,7 @@ impl Check<'_> {
                 if !status.buffered.is_empty() && status.buffered.len() >= status.open.len() {
                     self.problem(
                         name,
-                        "the schedule has buffered executions, but none that they wait for",
+                        "the schedule has executions waiting for an earlier run, but no earlier run is open",
                     );
                 }
                 if status.recent.len() > RECENT_MAX {
@@ -113,10 +117,10 @@ impl Check<'_> {
                 .remove(&(row.tenant, row.id.to_string()))
                 .unwrap_or(0);
             if kept != found {
-                self.problem(name, format!("kept {kept} schedules, found {found}"));
+                self.problem(name, format!("the stored counter says that {kept} schedules use the calendar, but a recount gives {found}"));
             }
             if !resident.tenants.contains_key(&row.tenant) {
-                self.problem(name, "its tenant does not exist");
+                self.problem(name, "the row refers to a tenant that does not exist");
             }
         }
         Ok(())
@@ -128,7 +132,7 @@ impl Check<'_> {
         let name = || format!("schedule {}/{id}", tenant.0);
         let wanted = match &status.state {
             ScheduleState::Active => {
-                if status.next.is_none() && status.open.is_empty() {
+                if crate::schedules::is_over(schedule, status) {
                     self.problem(
                         name,
                         "the schedule is active, but has no next occurrence and no open execution",
@@ -199,7 +203,7 @@ impl Check<'_> {
             let name = || format!("schedule {}/{}", tenant.0, schedule.id);
             self.problem(
                 name,
-                format!("the schedule lists {id} as one of its open executions, but it is not"),
+                format!("the schedule lists {id} as one of its open executions, but has no such open execution"),
             );
         }
         Ok(())
@@ -211,7 +215,7 @@ impl Check<'_> {
         if self.view.get(Family::Live, &definition)?.is_none() {
             self.problem(
                 || super::row_name(Family::Live, key),
-                "a status without a schedule",
+                "the status row belongs to no schedule",
             );
         }
         Ok(())

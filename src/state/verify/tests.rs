@@ -189,7 +189,7 @@ fn a_watermark_above_log_time_is_noticed() {
     write(&world, Family::Meta, keys::CLUSTER, Some(row));
     let found = problems(&world);
     assert!(
-        found.iter().any(|p| p.contains("later than the log time")),
+        found.iter().any(|p| p.contains("later than the cluster's")),
         "{found:?}"
     );
     assert!(

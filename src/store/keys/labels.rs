@@ -24,10 +24,10 @@ pub fn label_prefix(place: Place, tenant: TenantNo, (name, value): (&str, &str))
     key
 }
 
-/// The label's name and the execution's id, from the part of a key after its tenant and tag.
+/// The execution's id, from the part of a key after its tenant and tag.
 #[must_use]
-pub fn read_label_entry(rest: &[u8]) -> Option<(&str, &str)> {
-    let (name, rest) = rest.split_at_checked(rest.iter().position(|byte| *byte == 0)?)?;
+pub fn read_label_entry(rest: &[u8]) -> Option<&str> {
+    let (_name, rest) = rest.split_at_checked(rest.iter().position(|byte| *byte == 0)?)?;
     let id = rest.get(1 + size_of::<u64>()..)?;
-    Some((str::from_utf8(name).ok()?, str::from_utf8(id).ok()?))
+    str::from_utf8(id).ok()
 }

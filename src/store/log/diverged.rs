@@ -29,6 +29,6 @@ pub fn check(directory: &Path) -> Result<(), Fault> {
     };
     let (path, why) = (path.display(), String::from_utf8_lossy(&why));
     Err(Fault::Diverged(format!(
-        "{path} keeps this node from starting: {why}"
+        "the file {path} marks this node's data as inconsistent and keeps the node from starting: {why}"
     )))
 }

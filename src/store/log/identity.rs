@@ -28,9 +28,9 @@ const HEAD: &str = "punctual identity 1";
 pub enum ClaimError {
     /// It belongs to somebody else.
     #[error(
-        "data directory {directory} belongs to {owner}, and the configuration says {claimant}. \
-         If it is the right directory, correct node_id and cluster_name. If the node is new and was never added to a \
-         cluster, empty the directory and start it again"
+        "data directory {directory} belongs to {owner}, but the configuration says {claimant}. If it is the right \
+         directory, correct node_id and cluster_name. If the node is new and was never added to a cluster, empty the \
+         directory and start it again"
     )]
     Taken {
         directory: PathBuf,

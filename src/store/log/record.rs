@@ -92,7 +92,9 @@ fn seal(mut w: Writer, seed: u64) -> (Vec<u8>, u64) {
 
 fn check(bytes: &Bytes, seed: u64, what: &'static str) -> Result<(Bytes, u64), Fault> {
     let Some(split) = bytes.len().checked_sub(8) else {
-        return Err(Fault::corrupt(format!("{what}: ends too early")));
+        return Err(Fault::corrupt(format!(
+            "{what}: the stored data ends too early"
+        )));
     };
     let body = bytes.slice(..split);
     let stored = Reader::new(bytes.slice(split..), what).u64()?;
@@ -120,7 +122,7 @@ pub fn decode_vote(bytes: &Bytes) -> Result<LogVote, Fault> {
     let (body, _) = check(bytes, 0, "vote")?;
     let mut r = Reader::new(body, "vote");
     if open_envelope(&mut r)? != KIND_VOTE {
-        return Err(r.bad("is of another kind"));
+        return Err(r.bad("has the wrong record type"));
     }
     let vote = LogVote {
         term: r.u64()?,
@@ -149,7 +151,7 @@ pub fn decode_watermark(bytes: &Bytes) -> Result<Watermark, Fault> {
     let (body, _) = check(bytes, 0, "purge watermark")?;
     let mut r = Reader::new(body, "purge watermark");
     if open_envelope(&mut r)? != KIND_PURGED {
-        return Err(r.bad("is of another kind"));
+        return Err(r.bad("has the wrong record type"));
     }
     let mark = Watermark {
         position: take_position(&mut r)?,
@@ -189,7 +191,7 @@ pub fn decode_entry(bytes: &Bytes) -> Result<Stored, Fault> {
     let payload = r.bytes()?;
     let (_, chain) = check(bytes, before, "log entry")?;
     if r.remaining() != 8 {
-        return Err(r.bad("has trailing bytes"));
+        return Err(r.bad("has unexpected trailing bytes"));
     }
     let body = match kind {
         KIND_BLANK if payload.is_empty() => LogBody::Blank,

@@ -21,9 +21,9 @@ const FORMAT: u8 = 0xA9;
 const VERSION: u8 = 1;
 
 /// How a node that must not go on under its number takes part again.
-pub const WAY_BACK: &str = "empty its data directory and start it again. Without a peer_secret and [[peers]]: \
-     remove it (`punctual cluster remove-member N`), empty its data directory, start it with --join \
-     under a node_id that was never used, and add it (`punctual cluster add-member`)";
+pub const WAY_BACK: &str = "empty its data directory and start it again. If the cluster has no peer_secret or no [[peers]], do this instead: remove \
+ the node (`punctual cluster remove-member N`), empty its data directory, start it with --join under a node_id that was \
+ never used, and add it (`punctual cluster add-member`)";
 
 /// What was durable once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,13 +52,15 @@ impl Witnessed {
         if last < self.last {
             let (last, once) = (shown(last), shown(self.last));
             return Err(Loss::of(format!(
-                "it ends at entry {last}, but had reached entry {once}"
+                "it ends at entry {last}, but had reached entry {once} before"
             )));
         }
         if status.vote < self.vote {
             let term = |vote: Option<LogVote>| shown(vote.map(|v| v.term));
             let (term, once) = (term(status.vote), term(self.vote));
-            let what = format!("its vote is for term {term}, but had reached term {once}");
+            let what = format!(
+                "its latest election vote is for term {term}, but the node had already voted in term {once}"
+            );
             return Err(Loss::of(what));
         }
         Ok(())
@@ -95,8 +97,8 @@ impl Witnessed {
 /// Why a node must not go on with the log it finds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the log has lost data that was durable: {what}. This node must not vote or acknowledge again. \
-     In a cluster: {back}. A single node can be started once with --accept-data-loss",
+    "the log has lost data that was durable: {what}. This node cannot safely rejoin with this data. If it is part of a \
+     cluster, {back}. If it is a single node, start it once with --accept-data-loss",
     back = WAY_BACK
 )]
 pub struct Loss {
@@ -121,7 +123,7 @@ fn encode(record: &Witnessed) -> Vec<u8> {
 }
 
 fn decode(bytes: &[u8]) -> Result<Witnessed, Fault> {
-    let what = "the record beside the log";
+    let what = "the file that records the Raft log's last position";
     let mut r = durable::unseal(bytes, (FORMAT, VERSION), what)?;
     let record = Witnessed::take(&mut r)?;
     r.end()?;

@@ -92,7 +92,9 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de, '_> {
 
 #[cold]
 pub(super) fn newer_variant(index: u64, to: &str, known: usize) -> Error {
-    Error::newer(format!("variant {index} of {to}, which has {known}"))
+    Error::newer(format!(
+        "variant {index} of {to}, but this version knows only {known} variants"
+    ))
 }
 
 /// One variant of an enum.

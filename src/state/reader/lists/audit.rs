@@ -146,5 +146,5 @@ fn place(bucket: u32, before: &[u8]) -> Vec<u8> {
 /// The entry of a record, from the end of its key: token, slot.
 fn token_of(end: &[u8]) -> Result<u64, Fault> {
     let token = end.first_chunk().copied().map(u64::from_be_bytes);
-    token.ok_or_else(|| Fault::corrupt("the key of an audit record"))
+    token.ok_or_else(|| Fault::corrupt("the key of an audit record cannot be decoded"))
 }

@@ -1,0 +1,86 @@
+//! Decides when the hosts of polling workers are written to the log: at once if they are new, then once a minute.
+//!
+//! Nothing here is needed for correctness. A new leader, or a lost command, only causes another report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use super::Asked;
+use punctual_base::ids::TenantNo;
+use punctual_base::limits::{HOSTS, TOKEN_NAMES, WORKERS};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::host::{self, HostWorker, NoteHosts};
+
+/// How often a worker is reported again.
+const EVERY: Millis = Millis::minutes(1);
+/// Workers in one command. With [`KINDS_MAX`], this keeps the command below its size limit.
+const WORKERS_MAX: usize = 16;
+/// A worker with more kinds is recorded as taking all kinds.
+const KINDS_MAX: usize = 32;
+
+/// The workers that have been reported recently, and those that wait for it.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    /// Hashes of the claims that were seen since `since`.
+    seen: BTreeSet<u64>,
+    since: Timestamp,
+    /// By tenant; `None` for workers that serve all tenants.
+    waiting: BTreeMap<Option<TenantNo>, Vec<Arc<Asked>>>,
+}
+
+impl Reports {
+    /// Notes a request from a worker whose latest claim was `asked`.
+    pub(super) fn note(&mut self, asked: &Arc<Asked>, now: Timestamp) {
+        if host::name_in(&asked.takes.labels).is_none() {
+            return;
+        }
+        if now.since(self.since) >= EVERY || self.seen.len() >= WORKERS.longest() {
+            self.seen.clear();
+            self.since = now;
+        }
+        let mut hasher = DefaultHasher::new();
+        asked.hash(&mut hasher);
+        if !self.seen.insert(hasher.finish()) {
+            return;
+        }
+        let scopes = match &asked.takes.tenants {
+            Some(tenants) => {
+                let tenants = tenants.iter().take(TOKEN_NAMES.longest());
+                tenants.copied().map(Some).collect()
+            }
+            None => vec![None],
+        };
+        for scope in scopes {
+            let waiting = self.waiting.entry(scope).or_default();
+            match waiting.len() < HOSTS.longest() {
+                true => waiting.push(Arc::clone(asked)),
+                // Its next request tries again.
+                false => _ = self.seen.remove(&hasher.finish()),
+            }
+        }
+    }
+
+    /// One command for each tenant with waiting workers, so that no tenant delays another.
+    pub(super) fn take(&mut self) -> Vec<NoteHosts> {
+        let mut commands = Vec::new();
+        self.waiting.retain(|tenant, waiting| {
+            let first = waiting.drain(..waiting.len().min(WORKERS_MAX));
+            commands.push(NoteHosts {
+                tenant: *tenant,
+                workers: first.map(|asked| describe(&asked)).collect(),
+            });
+            !waiting.is_empty()
+        });
+        commands
+    }
+}
+
+fn describe(asked: &Asked) -> HostWorker {
+    let kinds = asked.takes.kinds.as_ref();
+    HostWorker {
+        queues: asked.queues.iter().cloned().collect(),
+        kinds: kinds.filter(|kinds| kinds.len() <= KINDS_MAX).cloned(),
+        labels: asked.takes.labels.clone(),
+    }
+}

@@ -1,0 +1,336 @@
+//! Batches: durable groups of executions with counters, and follow-ups that are submitted when a group ends.
+//!
+//! A run on every host is a batch with one member per host. [`crate::chain`] groups the runs of a schedule's parents.
+//! Callers: `state::batches` keeps the rows, `api` shows them. Invariant: [`JobBatch::counts`] equals a count of the
+//! batch's [`Member`] rows, until the batch is being removed.
+
+use serde::{Deserialize, Serialize};
+
+use crate::after::RunIf;
+use crate::chain::ParentRun;
+use crate::command::executions::CancelMode;
+use crate::command::outcome::Refusal;
+use crate::due::DueKey;
+use crate::execution::{ExecutionState, Labels, OccurrenceRef};
+use crate::host::EachHost;
+use crate::schedule::{JobTemplate, ScheduleSpec};
+use punctual_base::ids::{ExecutionId, QueueId, TenantId, TenantNo};
+use punctual_base::limits;
+use punctual_base::time::{Millis, Timestamp};
+
+/// A batch's generated id. A run on every host and its batch have the same id.
+pub type BatchId = ExecutionId;
+
+/// How long a batch accepts members if its creator does not say.
+pub const EXPIRES_AFTER: Millis = Millis::days(1);
+/// How long a batch is kept after it has ended.
+pub const KEEP: Millis = Millis(limits::BATCH_KEEP_MS.max);
+/// Members that one step visits.
+pub const STEP_MEMBERS: usize = 200;
+
+/// An execution's part in batches and chains.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Links {
+    /// The batch that it was added to.
+    pub member: Option<Membership>,
+    /// It stands for a run on every host. No worker gets it: it waits for its batch, and ends with it.
+    pub each: Option<EachHost>,
+    /// The batch whose follow-up it is.
+    pub after_batch: Option<BatchId>,
+    /// The runs of its schedule's parents that it follows.
+    pub parents: Vec<ParentRun>,
+    /// The manually triggered execution that started its chain.
+    pub started_by: Option<ExecutionId>,
+}
+
+impl Links {
+    /// The links of a schedule's run; `None` for an ordinary schedule.
+    #[must_use]
+    pub fn of_schedule(spec: &ScheduleSpec) -> Option<Box<Self>> {
+        spec.each.map(|each| {
+            Box::new(Self {
+                each: Some(each),
+                ..Self::default()
+            })
+        })
+    }
+}
+
+/// Identifies a [`Member`] row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    pub batch: BatchId,
+    /// See [`Member::name`].
+    pub name: String,
+    /// The batch is a run on every host, so `name` is a host.
+    pub is_host: bool,
+}
+
+/// One unit of a batch's work. A replay takes the place of the execution that failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its host, or else its position in the batch as ten digits, from 0.
+    pub name: String,
+    /// Its latest execution; `None` for a host whose turn has not come.
+    pub execution: Option<ExecutionId>,
+    /// How it ended. For a host, `Expired` means missed, and `Cancelled` without an execution means not run.
+    pub end: Option<ExecutionState>,
+}
+
+/// The members of a group, by state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    /// Hosts whose turn has not come.
+    pub pending: u64,
+    /// With an execution that has not ended.
+    pub open: u64,
+    pub succeeded: u64,
+    pub dead_lettered: u64,
+    /// For a run on every host, the missed hosts.
+    pub expired: u64,
+    pub cancelled: u64,
+}
+
+impl Counts {
+    /// The counter for `member`.
+    pub const fn of(&mut self, member: &Member) -> &mut u64 {
+        match member.end {
+            None if member.execution.is_none() => &mut self.pending,
+            None => &mut self.open,
+            Some(ExecutionState::Succeeded) => &mut self.succeeded,
+            Some(ExecutionState::DeadLettered) => &mut self.dead_lettered,
+            Some(ExecutionState::Expired) => &mut self.expired,
+            Some(_) => &mut self.cancelled,
+        }
+    }
+
+    /// Members that have not ended.
+    #[must_use]
+    pub const fn unfinished(&self) -> u64 {
+        self.pending + self.open
+    }
+
+    /// Members that are dead letters or have expired.
+    #[must_use]
+    pub const fn failed(&self) -> u64 {
+        self.dead_lettered + self.expired
+    }
+
+    /// All members.
+    #[must_use]
+    pub const fn total(&self) -> u64 {
+        self.unfinished() + self.succeeded + self.failed() + self.cancelled
+    }
+}
+
+/// Whether a batch accepts members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Intake {
+    /// From anybody.
+    Open,
+    /// Only from its own open members.
+    Sealed,
+    /// It was not sealed in time. It accepts no members, and cannot succeed.
+    Expired,
+}
+
+/// A batch's state, as users see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BatchState {
+    /// Not sealed yet.
+    Open,
+    /// Sealed, expired or cancelled, and not ended yet.
+    Running,
+    /// Ended: every member succeeded.
+    Succeeded,
+    /// Ended: some member did not succeed, or a run on every host found no host.
+    Failed,
+    /// Ended after it was cancelled.
+    Cancelled,
+    /// Ended without having been sealed.
+    Expired,
+}
+
+impl BatchState {
+    /// The word in responses.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::Running => "running",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+            Self::Expired => "expired",
+        }
+    }
+
+    /// Whether a batch that ends in this state submits a follow-up with `run_if`.
+    #[must_use]
+    pub const fn meets(self, run_if: RunIf) -> bool {
+        match self {
+            Self::Succeeded => !matches!(run_if, RunIf::Failed),
+            Self::Failed | Self::Expired => !matches!(run_if, RunIf::Succeeded),
+            Self::Open | Self::Running | Self::Cancelled => false,
+        }
+    }
+}
+
+/// Work on all members of a batch, which takes several steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BatchTask {
+    /// Adds a member for each matching host.
+    ListHosts,
+    /// Creates the executions of pending hosts.
+    StartHosts,
+    /// Cancels the members that have not ended.
+    Cancel,
+    /// Replays the members that failed.
+    Retry,
+    /// Deletes the members, and then the batch.
+    Remove,
+}
+
+/// An execution to submit when a batch ends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowUp {
+    pub run_if: RunIf,
+    /// Created if it does not exist.
+    pub queue: QueueId,
+    pub template: JobTemplate,
+}
+
+/// The follow-ups of a batch. They have their own row, because every member's end rewrites the batch's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowUps {
+    pub items: Vec<FollowUp>,
+}
+
+/// A batch's row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobBatch {
+    pub tenant: TenantNo,
+    pub id: BatchId,
+    /// The default queue of its members, which also decides which tokens can access it. It need not exist.
+    pub queue: QueueId,
+    pub description: String,
+    /// Log time.
+    pub created_at: Timestamp,
+    /// Log time at which it expires unless it is sealed.
+    pub expires_at: Timestamp,
+    pub intake: Intake,
+    /// Set once it is cancelled.
+    pub cancel: Option<CancelMode>,
+    pub counts: Counts,
+    /// For each of its [`FollowUps`], the condition, and the execution once it is submitted.
+    pub follow_ups: Vec<(RunIf, Option<ExecutionId>)>,
+    /// For a run on every host, its occurrence and settings.
+    pub hosts: Option<(OccurrenceRef, EachHost)>,
+    /// Log time of its end. A retry clears it.
+    pub ended_at: Option<Timestamp>,
+    /// The task in progress, and the name of the last member that it has handled.
+    pub task: Option<(BatchTask, Option<String>)>,
+    /// Why the last step could not create an execution, and the log time of the next try.
+    pub blocked: Option<(Refusal, Timestamp)>,
+    /// Its entry in the due index, at [`JobBatch::next_step`].
+    pub due_key: Option<DueKey>,
+    pub labels: Labels,
+}
+
+impl JobBatch {
+    /// Its state now.
+    #[must_use]
+    pub fn state(&self) -> BatchState {
+        match self.ended_at {
+            Some(_) => self.outcome(),
+            None if self.intake == Intake::Open && self.cancel.is_none() => BatchState::Open,
+            None => BatchState::Running,
+        }
+    }
+
+    /// The state in which it ends if its counts stay as they are.
+    #[must_use]
+    pub fn outcome(&self) -> BatchState {
+        let has_no_host = self.hosts.is_some() && self.counts.total() == 0;
+        match self.intake {
+            _ if self.cancel.is_some() => BatchState::Cancelled,
+            Intake::Expired => BatchState::Expired,
+            _ if has_no_host || self.counts.succeeded < self.counts.total() => BatchState::Failed,
+            _ => BatchState::Succeeded,
+        }
+    }
+
+    /// Whether it has `task` in progress.
+    #[must_use]
+    pub fn is_at(&self, task: BatchTask) -> bool {
+        self.task.as_ref().is_some_and(|(own, _)| *own == task)
+    }
+
+    /// Whether a run on every host has had too many failures to start further hosts.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        let limit = self.hosts.as_ref().and_then(|(_, each)| each.max_failures);
+        limit.is_some_and(|limit| self.counts.dead_lettered >= u64::from(limit))
+    }
+
+    /// Whether as many hosts are running as may.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        let limit = self.hosts.as_ref().and_then(|(_, each)| each.max_parallel);
+        limit.is_some_and(|limit| self.counts.open >= u64::from(limit))
+    }
+
+    /// When it needs its next step, which may be in the past; `None`: it waits for a member to end.
+    #[must_use]
+    pub fn next_step(&self) -> Option<Timestamp> {
+        if let Some((_, at)) = self.blocked {
+            return Some(at);
+        }
+        let waits = self.is_at(BatchTask::StartHosts) && self.is_full() && !self.is_stopped();
+        match (&self.task, self.ended_at) {
+            (Some(_), _) => (!waits).then_some(self.created_at),
+            (None, Some(at)) => Some(at.plus(KEEP)),
+            (None, None) if self.state() == BatchState::Open => Some(self.expires_at),
+            (None, None) => (self.counts.unfinished() == 0).then_some(self.created_at),
+        }
+    }
+}
+
+/// Creates an open batch. The outcome is `Submitted`, with the batch's id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateBatch {
+    pub tenant: TenantId,
+    pub queue: QueueId,
+    pub description: String,
+    pub labels: Labels,
+    /// It expires unless it is sealed within this time.
+    pub expires_after: Millis,
+    pub follow_ups: Vec<FollowUp>,
+}
+
+/// Makes a submitted execution a member of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddToBatch {
+    pub batch: BatchId,
+    /// The member whose job submits it. A sealed batch accepts it only while that member is open.
+    pub by: Option<ExecutionId>,
+}
+
+/// What to do with a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BatchAction {
+    /// Lets it end when its members have ended.
+    Seal,
+    /// Cancels its members, leased ones in this mode. It submits no further follow-up.
+    Cancel(CancelMode),
+    /// Replays its members that failed.
+    Retry,
+}
+
+/// Seals, cancels or retries a batch. The outcome is `Submitted`, with the id of the batch that does the work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SteerBatch {
+    pub tenant: TenantId,
+    pub id: BatchId,
+    pub action: BatchAction,
+}

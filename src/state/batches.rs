@@ -1,0 +1,316 @@
+//! Batches: their commands, and the counting of their members.
+//!
+//! Callers: [`crate::apply`], `executions` ([`admit`], [`note_start`]), `finishing` ([`note_end`]). Invariants:
+//! 1. A member costs its own row and the batch's row when it is created, and again when it ends. Other executions cost nothing.
+//! 2. A member's end only counts. Whatever follows from the counts happens in a [`step`], through the due index.
+//! 3. Creating or ending a member rewrites the batch's row, so no copy of it may be held over such a call.
+
+pub(crate) mod host_runs;
+mod steps;
+
+pub(crate) use steps::{remove, step};
+
+use crate::apply::{Apply, Verdict};
+use crate::context::{Context, shift};
+use crate::executions::submit::submitted;
+use crate::prefetch::Rows;
+use crate::quotas;
+use crate::resident::{Resident, read};
+use punctual_base::canary::planted;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::limits::{BATCH_MEMBERS, OPEN_BATCHES};
+use punctual_model::batch::{
+    AddToBatch, BatchAction, BatchId, BatchState, BatchTask, Counts, CreateBatch, FollowUps,
+    Intake, JobBatch, Links, Member, Membership, SteerBatch,
+};
+use punctual_model::command::executions::CancelMode;
+use punctual_model::command::outcome::{Effect, GroupEvent, Quota, Refusal, Written};
+use punctual_model::due::DueKind;
+use punctual_model::execution::{Execution, ExecutionState};
+use punctual_store::{Family, View, keys};
+
+/// A batch, unless it is being removed.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`].
+pub(crate) fn find(
+    view: &dyn View,
+    tenant: TenantNo,
+    id: &BatchId,
+) -> Result<Option<JobBatch>, Fault> {
+    let found: Option<JobBatch> = read(view, Family::Live, &keys::batch(tenant, id))?;
+    Ok(found.filter(|batch| !batch.is_at(BatchTask::Remove)))
+}
+
+/// Writes a batch, with the due entry that it calls for.
+fn store(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
+    let at = batch.next_step();
+    let owner = (batch.tenant, DueKind::Batch, batch.id.as_str());
+    context.rearm(owner, &mut batch.due_key, at);
+    context.put(Family::Live, keys::batch(batch.tenant, &batch.id), &batch)
+}
+
+/// Writes a member in place of `former`, and counts it. The caller writes the batch.
+fn put_member(
+    context: &mut Context<'_>,
+    batch: &mut JobBatch,
+    former: Option<&Member>,
+    member: &Member,
+) -> Result<(), Fault> {
+    if let Some(former) = former {
+        shift(batch.counts.of(former), -1)?;
+    }
+    *batch.counts.of(member) += 1;
+    let key = keys::member(batch.tenant, &batch.id, &member.name);
+    context.put(Family::Live, key, member)
+}
+
+/// The batch of an execution that was added to one, and the member row of its name.
+fn rows_of(
+    context: &Context<'_>,
+    execution: &Execution,
+) -> Result<Option<(JobBatch, Option<Member>)>, Fault> {
+    let Some(Membership { batch, name, .. }) = execution.membership() else {
+        return Ok(None);
+    };
+    let Some(found) = find(&context.txn, execution.tenant, batch)? else {
+        return Ok(None);
+    };
+    let member = context.get(Family::Live, &keys::member(execution.tenant, batch, name))?;
+    Ok(Some((found, member)))
+}
+
+/// The links of a new member, or why the batch does not accept one.
+///
+/// # Errors
+/// A [`Fault`] of the store.
+pub(crate) fn admit(
+    context: &Context<'_>,
+    tenant: TenantNo,
+    add: &AddToBatch,
+) -> Result<Result<Box<Links>, Refusal>, Fault> {
+    let Some(mut batch) = find(&context.txn, tenant, &add.batch)? else {
+        return Ok(Err(Refusal::BatchNotFound));
+    };
+    expire(context, &mut batch);
+    let is_accepted = match (batch.intake, &add.by) {
+        _ if batch.cancel.is_some() || batch.hosts.is_some() => false,
+        (Intake::Open, _) => true,
+        (Intake::Sealed, Some(by)) => {
+            let by: Option<Execution> = context.get(Family::Live, &keys::execution(tenant, by))?;
+            let membership = by.as_ref().and_then(Execution::membership);
+            batch.ended_at.is_none() && membership.is_some_and(|member| member.batch == batch.id)
+        }
+        _ => false,
+    };
+    if !is_accepted {
+        return Ok(Err(closed(&batch)));
+    }
+    let position = batch.counts.total();
+    let member = Membership {
+        batch: batch.id,
+        name: format!("{position:010}"),
+        is_host: false,
+    };
+    let room = quotas::within(Quota::BatchMembers, BATCH_MEMBERS.max, position);
+    Ok(room.map(|()| links_of(member)))
+}
+
+fn links_of(member: Membership) -> Box<Links> {
+    Box::new(Links {
+        member: Some(member),
+        ..Links::default()
+    })
+}
+
+/// Names the cause even while the members of a cancelled or expired batch are still running.
+fn closed(batch: &JobBatch) -> Refusal {
+    let state = match batch.outcome() {
+        state @ (BatchState::Cancelled | BatchState::Expired) => state,
+        _ => batch.state(),
+    };
+    Refusal::BatchClosed { state }
+}
+
+/// Closes a batch that was not sealed in time.
+fn expire(context: &Context<'_>, batch: &mut JobBatch) {
+    if batch.state() == BatchState::Open && batch.expires_at <= context.now {
+        batch.intake = Intake::Expired;
+    }
+}
+
+fn reopen(context: &mut Context<'_>, batch: &mut JobBatch) {
+    if batch.ended_at.take().is_some() {
+        context.usage_mut(batch.tenant).batches += 1;
+    }
+}
+
+fn cancel(batch: &mut JobBatch, mode: CancelMode) {
+    batch.cancel = Some(mode);
+    batch.task = Some((BatchTask::Cancel, None));
+    batch.blocked = None;
+}
+
+/// Counts a new execution into its batch: as a new member, as a host's turn, or in place of the member that it replays.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn note_start(context: &mut Context<'_>, execution: &Execution) -> Result<(), Fault> {
+    let Some(((mut batch, former), membership)) =
+        rows_of(context, execution)?.zip(execution.membership())
+    else {
+        return Ok(());
+    };
+    let is_replaced = |former: &Member| {
+        former.execution == execution.replay_of && former.end != Some(ExecutionState::Succeeded)
+    };
+    if batch.cancel.is_some() || !former.as_ref().is_none_or(is_replaced) {
+        return Ok(());
+    }
+    let member = Member {
+        name: membership.name.clone(),
+        execution: Some(execution.id.clone()),
+        end: None,
+    };
+    put_member(context, &mut batch, former.as_ref(), &member)?;
+    reopen(context, &mut batch);
+    store(context, batch)
+}
+
+/// Counts the end of a member. A run on every host that ends before its batch cancels the batch.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn note_end(context: &mut Context<'_>, execution: &Execution) -> Result<(), Fault> {
+    if execution.is_host_run()
+        && let Some(mut batch) = find(&context.txn, execution.tenant, &execution.id)?
+        && batch.ended_at.is_none()
+        && batch.cancel.is_none()
+    {
+        cancel(&mut batch, CancelMode::Request);
+        return store(context, batch);
+    }
+    let Some((mut batch, Some(former))) = rows_of(context, execution)? else {
+        return Ok(());
+    };
+    if former.execution.as_ref() != Some(&execution.id) {
+        return Ok(());
+    }
+    let mut member = Member {
+        end: Some(execution.state),
+        ..former.clone()
+    };
+    if batch.hosts.is_some() && execution.state == ExecutionState::Expired {
+        context
+            .effects
+            .push(Effect::NoteGroup(GroupEvent::HostMissed));
+        if planted("missed_host_succeeds") {
+            member.end = Some(ExecutionState::Succeeded);
+        }
+    }
+    put_member(context, &mut batch, Some(&former), &member)?;
+    // Its end may have made room.
+    batch.blocked = None;
+    store(context, batch)
+}
+
+impl Apply for CreateBatch {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        state.tenant_numbers.get(&self.tenant).copied()
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let tenant = context.tenant(&self.tenant)?;
+        let open = context.state.usage.get(&tenant).map_or(0, |u| u.batches);
+        quotas::within(Quota::Batches, OPEN_BATCHES.max, open)?;
+        context.queue_admits(&self.queue, tenant)?;
+        for follow_up in &self.follow_ups {
+            context.queue_admits(&follow_up.queue, tenant)?;
+        }
+        let id = context.mint(tenant);
+        if !self.follow_ups.is_empty() {
+            let items = self.follow_ups.clone();
+            context.put(
+                Family::Live,
+                keys::follow_ups(tenant, &id),
+                &FollowUps { items },
+            )?;
+        }
+        let batch = JobBatch {
+            tenant,
+            id: id.clone(),
+            queue: self.queue.clone(),
+            description: self.description.clone(),
+            created_at: context.now,
+            expires_at: context.now.plus(self.expires_after),
+            intake: Intake::Open,
+            cancel: None,
+            counts: Counts::default(),
+            follow_ups: self.follow_ups.iter().map(|f| (f.run_if, None)).collect(),
+            hosts: None,
+            ended_at: None,
+            task: None,
+            blocked: None,
+            due_key: None,
+            labels: self.labels.clone(),
+        };
+        context.usage_mut(tenant).batches += 1;
+        store(context, batch)?;
+        Ok(submitted(Written::Created, tenant, id))
+    }
+}
+
+impl Apply for SteerBatch {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        state.tenant_numbers.get(&self.tenant).copied()
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let tenant = context.tenant(&self.tenant)?;
+        let mut batch = find(&context.txn, tenant, &self.id)?.ok_or(Refusal::BatchNotFound)?;
+        expire(context, &mut batch);
+        let outcome = |written| Ok(submitted(written, tenant, self.id.clone()));
+        let audited = match (self.action, batch.cancel) {
+            (BatchAction::Cancel(mode), Some(former))
+                if mode <= former || batch.ended_at.is_some() =>
+            {
+                return outcome(Written::Unchanged);
+            }
+            (BatchAction::Cancel(mode), _) if batch.ended_at.is_none() => {
+                cancel(&mut batch, mode);
+                Some("batch.cancel")
+            }
+            (BatchAction::Seal, None) if batch.intake == Intake::Sealed => {
+                return outcome(Written::Unchanged);
+            }
+            (BatchAction::Seal, None) if batch.intake == Intake::Open => {
+                batch.intake = Intake::Sealed;
+                None
+            }
+            (BatchAction::Retry, None) if batch.hosts.is_some() => {
+                return host_runs::retry(context, &batch);
+            }
+            (BatchAction::Retry, None) if batch.counts.failed() == 0 => {
+                return outcome(Written::Unchanged);
+            }
+            (BatchAction::Retry, None) => {
+                reopen(context, &mut batch);
+                batch.task = Some((BatchTask::Retry, None));
+                batch.blocked = None;
+                Some("batch.retry")
+            }
+            _ => return Err(closed(&batch).into()),
+        };
+        store(context, batch)?;
+        if let Some(action) = audited {
+            let target = context.execution_name(tenant, &self.id);
+            context.audit(tenant, action, target)?;
+        }
+        outcome(Written::Updated)
+    }
+}

@@ -1,0 +1,274 @@
+//! Runs on every host.
+//!
+//! A run is an ordinary execution of its schedule, so the ledger, overlap policies, notifications and chains apply to it
+//! unchanged. Instead of becoming ready, it starts a batch with the same id, and it ends with that batch.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::steps::{Visit, members};
+use super::{closed, find, links_of, put_member, store};
+use crate::apply::Verdict;
+use crate::context::{Context, Counted};
+use crate::executions::{self, NewExecution, replay::replay, submit::submitted};
+use crate::finishing::{self, Final};
+use crate::hosts;
+use punctual_base::fault::Fault;
+use punctual_base::limits::HOSTS;
+use punctual_model::batch::{BatchState, BatchTask, Counts, Intake, JobBatch, Member, Membership};
+use punctual_model::command::outcome::{Refusal, Written};
+use punctual_model::execution::{Execution, ExecutionState, FinalReason, Labels, StoredPayload};
+use punctual_model::host;
+use punctual_store::{Family, keys};
+
+/// Failed hosts, and missed hosts, that a run's result names.
+const NAMED_MAX: usize = 10;
+
+/// Starts the batch of a run that is due. The run is in no queue or index; the caller writes its row.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn begin(context: &mut Context<'_>, run: &mut Execution) -> Result<(), Fault> {
+    let queue = context.state.queue_name(run.queue).cloned();
+    let queue = queue.ok_or_else(|| Fault::invariant(format!("{} has no queue", run.id)))?;
+    run.state = ExecutionState::Waiting;
+    run.state_since = context.now;
+    run.started_at = Some(context.now);
+    run.due_key = None;
+    context.count(run.queue, run.tenant, Counted::Waiting, 1)?;
+    context.usage_mut(run.tenant).batches += 1;
+    let each = run.links.as_ref().and_then(|links| links.each);
+    let batch = JobBatch {
+        tenant: run.tenant,
+        id: run.id.clone(),
+        queue,
+        description: String::new(),
+        created_at: context.now,
+        expires_at: context.now,
+        intake: Intake::Sealed,
+        cancel: None,
+        counts: Counts::default(),
+        follow_ups: Vec::new(),
+        hosts: run.occurrence.clone().zip(each),
+        ended_at: None,
+        task: Some((BatchTask::ListHosts, None)),
+        blocked: None,
+        due_key: None,
+        labels: Labels::new(),
+    };
+    store(context, batch)
+}
+
+fn open_run(context: &Context<'_>, batch: &JobBatch) -> Result<Option<Execution>, Fault> {
+    context.get(Family::Live, &keys::execution(batch.tenant, &batch.id))
+}
+
+/// The run of a batch that still starts hosts. A run that ends earlier cancels its batch.
+fn run_of(context: &Context<'_>, batch: &JobBatch) -> Result<Execution, Fault> {
+    open_run(context, batch)?
+        .ok_or_else(|| Fault::invariant(format!("batch {} has no open run", batch.id)))
+}
+
+/// Adds a member for each host that would claim the run's job. The caller writes the batch.
+pub(super) fn list(context: &mut Context<'_>, batch: &mut JobBatch) -> Result<(), Fault> {
+    let run = run_of(context, batch)?;
+    let queue = context.state.queue_name(run.queue).unwrap_or(&batch.queue);
+    let mut names = BTreeSet::new();
+    for scope in [None, Some(batch.tenant)] {
+        let known = hosts::known(&context.txn, scope, context.now)?.into_iter();
+        names.extend(
+            known
+                .filter(|host| host.takes(queue, &run.template))
+                .map(|host| host.name),
+        );
+    }
+    let former = match &run.replay_of {
+        Some(id) => find(&context.txn, batch.tenant, id)?,
+        None => None,
+    };
+    // A replay of a run that succeeded is meant for all hosts.
+    let former = former.filter(|former| former.outcome() != BatchState::Succeeded);
+    for name in names {
+        let earlier: Option<Member> = match &former {
+            Some(former) => {
+                context.get(Family::Live, &keys::member(batch.tenant, &former.id, &name))?
+            }
+            None => None,
+        };
+        let succeeded = earlier.filter(|member| member.end == Some(ExecutionState::Succeeded));
+        let member = succeeded.unwrap_or(Member {
+            name,
+            execution: None,
+            end: None,
+        });
+        put_member(context, batch, None, &member)?;
+    }
+    batch.task = Some((BatchTask::StartHosts, None));
+    Ok(())
+}
+
+/// Creates the execution of a pending host, if the limit on parallel hosts allows it.
+pub(super) fn start(
+    context: &mut Context<'_>,
+    batch: &JobBatch,
+    member: &Member,
+) -> Result<Visit, Fault> {
+    if batch.is_full() {
+        return Ok(Visit::Waits);
+    }
+    let run = run_of(context, batch)?;
+    match executions::room_for(context, run.tenant, Some(run.queue), None) {
+        // Waiting runs count against the quotas too. Each may always have one host, or they could block each other for ever.
+        Err(Refusal::QuotaExceeded { .. }) if batch.counts.open == 0 => {}
+        Err(refusal) => return Ok(Visit::Blocked(refusal)),
+        Ok(()) => {}
+    }
+    let mut template = run.template;
+    if run.payload != StoredPayload::Inline {
+        let body = context
+            .txn
+            .get(Family::Body, &keys::body(run.tenant, &run.id))?;
+        let body =
+            body.ok_or_else(|| Fault::invariant(format!("execution {} has no body", run.id)))?;
+        template.payload = body.into_owned();
+    }
+    template
+        .requires
+        .insert(host::LABEL.to_owned(), member.name.clone());
+    template.timeouts.start.get_or_insert(host::START_WITHIN);
+    let new = NewExecution {
+        tenant: run.tenant,
+        queue: run.queue,
+        id: None,
+        occurrence: run.occurrence,
+        cause: run.cause,
+        template,
+        due_at: context.now,
+        unique_key: None,
+        traceparent: run.traceparent,
+        fingerprint: 0,
+        replay_of: None,
+        buffered: false,
+        awaited: None,
+    };
+    let mut links = links_of(Membership {
+        batch: run.id,
+        name: member.name.clone(),
+        is_host: true,
+    });
+    links.parents = run.links.map(|own| own.parents).unwrap_or_default();
+    executions::insert(context, new, Some(links), None).map(|_| Visit::Done)
+}
+
+/// The result of a run.
+#[derive(Serialize)]
+struct Summary {
+    message: String,
+    hosts: u64,
+    succeeded: u64,
+    failed: u64,
+    missed: u64,
+    cancelled: u64,
+}
+
+/// Ends the run of a batch that has ended, unless it was cancelled before.
+pub(super) fn finish(context: &mut Context<'_>, batch: &JobBatch) -> Result<(), Fault> {
+    let Some(run) = open_run(context, batch)? else {
+        return Ok(());
+    };
+    let counts = batch.counts;
+    let (state, reason) = match batch.outcome() {
+        BatchState::Succeeded => (ExecutionState::Succeeded, FinalReason::Completed),
+        BatchState::Failed if counts.dead_lettered > 0 => {
+            (ExecutionState::DeadLettered, FinalReason::AttemptsExhausted)
+        }
+        BatchState::Failed if counts.expired > 0 || counts.total() == 0 => {
+            (ExecutionState::Expired, FinalReason::StartTimeout)
+        }
+        _ => (ExecutionState::Cancelled, FinalReason::CancelRequested),
+    };
+    let summary = Summary {
+        message: describe(counts, &members(context, batch, None, 2 * HOSTS.longest())?),
+        hosts: counts.total(),
+        succeeded: counts.succeeded,
+        failed: counts.dead_lettered,
+        missed: counts.expired,
+        cancelled: counts.cancelled,
+    };
+    let end = Final {
+        // Text and numbers always encode.
+        result: serde_json::to_vec(&summary).unwrap_or_default(),
+        ..Final::plain(state, reason)
+    };
+    finishing::finish(context, run, end)
+}
+
+/// For example `18 of 20 hosts succeeded; failed: web-3; missed: web-7`. Apply stores this text, so changing it needs a new
+/// feature level.
+fn describe(counts: Counts, members: &[Member]) -> String {
+    if members.is_empty() {
+        return "no known host has a worker for this job".to_owned();
+    }
+    let mut parts = vec![format!(
+        "{} of {} hosts succeeded",
+        counts.succeeded,
+        counts.total()
+    )];
+    for (word, state) in [
+        ("failed", ExecutionState::DeadLettered),
+        ("missed", ExecutionState::Expired),
+    ] {
+        let found = members.iter().filter(|member| member.end == Some(state));
+        let names: Vec<&str> = found.map(|member| member.name.as_str()).collect();
+        parts.extend(match names.split_at_checked(NAMED_MAX) {
+            _ if names.is_empty() => None,
+            Some((named, rest @ [_, ..])) => Some(format!(
+                "{word}: {} and {} more",
+                named.join(", "),
+                rest.len()
+            )),
+            _ => Some(format!("{word}: {}", names.join(", "))),
+        });
+    }
+    parts.join("; ")
+}
+
+/// Rejects the replay of a single host's execution after its run has ended. The replay of the run repeats that host, and
+/// replaying all dead letters must not run it twice.
+///
+/// # Errors
+/// A [`Fault`] of the store.
+pub(crate) fn check_replay(
+    context: &Context<'_>,
+    original: &Execution,
+) -> Result<Result<(), Refusal>, Fault> {
+    let Some(member) = original.membership().filter(|member| member.is_host) else {
+        return Ok(Ok(()));
+    };
+    Ok(match find(&context.txn, original.tenant, &member.batch)? {
+        None => Err(Refusal::BatchNotFound),
+        Some(batch) if batch.ended_at.is_some() || batch.cancel.is_some() => Err(closed(&batch)),
+        Some(_) => Ok(()),
+    })
+}
+
+/// Replays the run of a batch that has ended, on the hosts that did not succeed.
+pub(super) fn retry(context: &mut Context<'_>, batch: &JobBatch) -> Verdict {
+    let (tenant, id) = (batch.tenant, &batch.id);
+    match batch.state() {
+        BatchState::Running => return Err(Refusal::NotFinal.into()),
+        BatchState::Succeeded => return Ok(submitted(Written::Unchanged, tenant, id.clone())),
+        _ => {}
+    }
+    let (class, bucket, done) = context
+        .final_execution(tenant, id)?
+        .ok_or(Refusal::ExecutionNotFound)?;
+    if let Some(again) = done.replayed_as {
+        return Ok(submitted(Written::Existing, tenant, again));
+    }
+    let again = replay(context, ((class, bucket), done), (false, None))??;
+    let target = context.execution_name(tenant, id);
+    context.audit(tenant, "batch.retry", target)?;
+    Ok(submitted(Written::Created, tenant, again))
+}

@@ -1,0 +1,270 @@
+//! The steps of a batch: bounded work on its members, its end with the follow-ups, and its removal.
+//!
+//! Invariant: a follow-up is created and recorded in the batch's row by the same command, so it is submitted once.
+
+use super::{expire, host_runs, put_member, store};
+use crate::cancel;
+use crate::context::{Context, shift};
+use crate::executions::{self, NewExecution, replay::replay};
+use crate::history::first_rows;
+use punctual_base::canary::planted;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_base::time::Millis;
+use punctual_model::batch::{
+    BatchId, BatchState, BatchTask, FollowUp, FollowUps, JobBatch, KEEP, Links, Member,
+    STEP_MEMBERS,
+};
+use punctual_model::command::outcome::{Effect, GroupEvent, Refusal};
+use punctual_model::due::{DueEntry, DueKind};
+use punctual_model::execution::{CancelRequest, Cause, Execution, ExecutionState};
+use punctual_store::{Direction, Family, KeyRange, keys};
+
+/// How long a step waits that found no room for an execution.
+const BLOCKED_FOR: Millis = Millis::secs(10);
+
+/// What became of one member in a task.
+pub(super) enum Visit {
+    Done,
+    /// The task waits at this member until another one ends.
+    Waits,
+    /// The task waits at this member for room.
+    Blocked(Refusal),
+}
+
+fn load(context: &Context<'_>, tenant: TenantNo, id: &BatchId) -> Result<JobBatch, Fault> {
+    let found = context.get(Family::Live, &keys::batch(tenant, id))?;
+    found.ok_or_else(|| Fault::invariant(format!("batch {id} has no row")))
+}
+
+/// Takes a batch's next step. Returns whether the batch still had this due entry.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn step(context: &mut Context<'_>, entry: &DueEntry) -> Result<bool, Fault> {
+    let Ok(id) = BatchId::new(&entry.id) else {
+        return Ok(false);
+    };
+    let found: Option<JobBatch> = context.get(Family::Live, &keys::batch(entry.tenant, &id))?;
+    let Some(mut batch) = found.filter(|batch| batch.due_key == Some(entry.key)) else {
+        return Ok(false);
+    };
+    // The leader has handed this entry out, so a further step needs a new one.
+    context.rearm(
+        (entry.tenant, DueKind::Batch, &entry.id),
+        &mut batch.due_key,
+        None,
+    );
+    let is_old = batch
+        .ended_at
+        .is_some_and(|at| at.plus(KEEP) <= context.now);
+    if is_old || batch.is_at(BatchTask::Remove) {
+        return remove(context, batch, STEP_MEMBERS).map(|()| true);
+    }
+    batch.blocked = None;
+    expire(context, &mut batch);
+    if batch.is_at(BatchTask::ListHosts) {
+        host_runs::list(context, &mut batch)?;
+    }
+    if let Some((task, after)) = batch.task.clone() {
+        batch = work(context, batch, task, after)?;
+    }
+    let is_drained = batch.task.is_none() && batch.counts.unfinished() == 0;
+    match is_drained && batch.state() == BatchState::Running {
+        true => end(context, batch)?,
+        false => store(context, batch)?,
+    }
+    Ok(true)
+}
+
+/// Up to `max` members of a batch, after the one with this name.
+pub(super) fn members(
+    context: &Context<'_>,
+    batch: &JobBatch,
+    after: Option<&str>,
+    max: usize,
+) -> Result<Vec<Member>, Fault> {
+    let mut range = KeyRange::prefix(&keys::member(batch.tenant, &batch.id, ""));
+    if let Some(name) = after {
+        range.from = keys::member(batch.tenant, &batch.id, &format!("{name}\0"));
+    }
+    first_rows(&context.txn, (&range, Direction::Forward), max)
+}
+
+/// Continues a task for up to [`STEP_MEMBERS`] members. The caller writes the batch that it returns.
+fn work(
+    context: &mut Context<'_>,
+    mut batch: JobBatch,
+    task: BatchTask,
+    mut after: Option<String>,
+) -> Result<JobBatch, Fault> {
+    let page = members(context, &batch, after.as_deref(), STEP_MEMBERS)?;
+    let mut is_complete = page.len() < STEP_MEMBERS;
+    let (tenant, id) = (batch.tenant, batch.id.clone());
+    context.put(Family::Live, keys::batch(tenant, &id), &batch)?;
+    for member in page {
+        let visit = match task {
+            BatchTask::Retry => retry(context, &batch, &member)?,
+            _ if member.end.is_some() => Visit::Done,
+            BatchTask::StartHosts if !batch.is_stopped() => {
+                host_runs::start(context, &batch, &member)?
+            }
+            _ => cancel_member(context, batch, &member)?,
+        };
+        batch = load(context, tenant, &id)?;
+        match visit {
+            Visit::Done => {
+                after = Some(member.name);
+                continue;
+            }
+            Visit::Waits => {}
+            Visit::Blocked(why) => batch.blocked = Some((why, context.now.plus(BLOCKED_FOR))),
+        }
+        is_complete = false;
+        break;
+    }
+    batch.task = (!is_complete).then_some((task, after));
+    Ok(batch)
+}
+
+fn cancel_member(
+    context: &mut Context<'_>,
+    mut batch: JobBatch,
+    member: &Member,
+) -> Result<Visit, Fault> {
+    let Some(id) = &member.execution else {
+        let not_run = Member {
+            end: Some(ExecutionState::Cancelled),
+            ..member.clone()
+        };
+        put_member(context, &mut batch, Some(member), &not_run)?;
+        return store(context, batch).map(|()| Visit::Done);
+    };
+    let found: Option<Execution> = context.get(Family::Live, &keys::execution(batch.tenant, id))?;
+    if let Some((mut execution, mode)) = found.zip(batch.cancel) {
+        execution.cancel.get_or_insert_with(|| CancelRequest {
+            at: context.now,
+            by: "batch".to_owned(),
+            reason: Some(format!("batch {} was cancelled", batch.id)),
+        });
+        cancel::stop(context, execution, mode)?;
+    }
+    Ok(Visit::Done)
+}
+
+/// A member that can never be replayed, such as one whose history has expired, stays failed.
+fn retry(context: &mut Context<'_>, batch: &JobBatch, member: &Member) -> Result<Visit, Fault> {
+    let has_failed = matches!(
+        member.end,
+        Some(ExecutionState::DeadLettered | ExecutionState::Expired)
+    );
+    if let Some(id) = member.execution.as_ref().filter(|_| has_failed)
+        && let Some((class, bucket, done)) = context.final_execution(batch.tenant, id)?
+        // A chosen id may belong to another execution by now.
+        && done.execution.membership().is_some_and(|own| own.batch == batch.id && own.name == member.name)
+        && let Err(why @ Refusal::QuotaExceeded { .. }) = replay(context, ((class, bucket), done), (false, None))?
+    {
+        return Ok(Visit::Blocked(why));
+    }
+    Ok(Visit::Done)
+}
+
+/// Submits the follow-ups that are due, and ends the batch once all of them are submitted.
+fn end(context: &mut Context<'_>, mut batch: JobBatch) -> Result<(), Fault> {
+    let (tenant, id, outcome) = (batch.tenant, batch.id.clone(), batch.outcome());
+    let stored: Option<FollowUps> = match batch.follow_ups.is_empty() {
+        true => None,
+        false => context.get(Family::Live, &keys::follow_ups(tenant, &id))?,
+    };
+    let definitions = stored.into_iter().flat_map(|row| row.items);
+    for (follow_up, (_, submitted)) in definitions.zip(&mut batch.follow_ups) {
+        if outcome.meets(follow_up.run_if) && (submitted.is_none() || planted("follow_up_twice")) {
+            match submit(context, (tenant, &id), follow_up)? {
+                Ok(execution) => *submitted = Some(execution),
+                Err(why) => batch.blocked = Some((why, context.now.plus(BLOCKED_FOR))),
+            }
+        }
+    }
+    if batch.blocked.is_some() {
+        return store(context, batch);
+    }
+    batch.ended_at = Some(context.now);
+    shift(&mut context.usage_mut(tenant).batches, -1)?;
+    context
+        .effects
+        .push(Effect::NoteGroup(GroupEvent::BatchEnded));
+    store(context, batch.clone())?;
+    match batch.hosts {
+        Some(_) => host_runs::finish(context, &batch),
+        None => Ok(()),
+    }
+}
+
+fn submit(
+    context: &mut Context<'_>,
+    (tenant, batch): (TenantNo, &BatchId),
+    follow_up: FollowUp,
+) -> Result<Result<ExecutionId, Refusal>, Fault> {
+    if let Err(refusal) = context.queue_admits(&follow_up.queue, tenant) {
+        return Ok(Err(refusal));
+    }
+    let new = NewExecution {
+        tenant,
+        queue: context.ensure_queue(&follow_up.queue, Some(tenant)),
+        id: None,
+        occurrence: None,
+        cause: Cause::Dependency,
+        template: follow_up.template,
+        due_at: context.now,
+        unique_key: None,
+        traceparent: None,
+        fingerprint: 0,
+        replay_of: None,
+        buffered: false,
+        awaited: None,
+    };
+    let links = Links {
+        after_batch: Some(batch.clone()),
+        ..Links::default()
+    };
+    executions::create_linked(context, new, Some(Box::new(links)))
+}
+
+/// Deletes up to `max` members of a batch, and the batch with the last of them. From now on it counts as absent.
+///
+/// # Errors
+/// A [`Fault`] of the store or of an invariant; nothing of the entry is then written.
+pub(crate) fn remove(
+    context: &mut Context<'_>,
+    mut batch: JobBatch,
+    max: usize,
+) -> Result<(), Fault> {
+    let (tenant, id) = (batch.tenant, batch.id.clone());
+    if batch.ended_at.is_none() {
+        batch.ended_at = Some(context.now);
+        shift(&mut context.usage_mut(tenant).batches, -1)?;
+    }
+    let removing = batch
+        .task
+        .take()
+        .filter(|(task, _)| *task == BatchTask::Remove);
+    let after = removing.and_then(|(_, after)| after);
+    let mut page = members(context, &batch, after.as_deref(), max)?;
+    for member in &page {
+        context.delete(Family::Live, keys::member(tenant, &id, &member.name));
+    }
+    if page.len() == max {
+        batch.task = Some((BatchTask::Remove, page.pop().map(|member| member.name)));
+        return store(context, batch);
+    }
+    context.rearm(
+        (tenant, DueKind::Batch, id.as_str()),
+        &mut batch.due_key,
+        None,
+    );
+    if !batch.follow_ups.is_empty() {
+        context.delete(Family::Live, keys::follow_ups(tenant, &id));
+    }
+    context.delete(Family::Live, keys::batch(tenant, &id));
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Which schedules follow which: an index in memory, and the checks of a new rule against it.
+//!
+//! Invariants: a schedule is listed under each parent that its rule names, whether or not that parent exists. There is no cycle.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::context::Context;
+use crate::quotas::{has_shares, within, within_share};
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::limits::{FOLLOWED_SCHEDULES, FOLLOWERS};
+use punctual_base::rule::RuleSpec;
+use punctual_base::width;
+use punctual_model::chain::Followers;
+use punctual_model::command::outcome::{Quota, Refusal};
+use punctual_model::schedule::Schedule;
+use punctual_store::{Family, keys};
+
+impl Resident {
+    /// The schedules that run after `parent`, by name.
+    #[must_use]
+    pub fn followers_of(&self, tenant: TenantNo, parent: &ScheduleId) -> Vec<ScheduleId> {
+        let row = self.followers.get(&(tenant, parent.clone()));
+        row.map(|row| row.schedules.iter().cloned().collect())
+            .unwrap_or_default()
+    }
+}
+
+fn parents(rule: &RuleSpec) -> &[ScheduleId] {
+    rule.parents().map_or(&[], |(parents, _)| parents)
+}
+
+/// Checks that the schedule `id` may get `rule`.
+///
+/// # Errors
+/// [`Refusal::ScheduleCycle`] or [`Refusal::QuotaExceeded`].
+pub(crate) fn check(
+    state: &Resident,
+    tenant: TenantNo,
+    id: &ScheduleId,
+    rule: &RuleSpec,
+) -> Result<(), Refusal> {
+    let parents = parents(rule);
+    if parents.is_empty() {
+        return Ok(());
+    }
+    if let Some(path) = cycle(state, tenant, id, parents) {
+        return Err(Refusal::ScheduleCycle { path });
+    }
+    let mut new_rows = 0;
+    for parent in parents {
+        match state.followers.get(&(tenant, parent.clone())) {
+            Some(row) if row.schedules.contains(id) => {}
+            Some(row) => within(
+                Quota::Followers,
+                FOLLOWERS.max,
+                width::to_u64(row.schedules.len()),
+            )?,
+            None => new_rows += 1,
+        }
+    }
+    if new_rows == 0 {
+        return Ok(());
+    }
+    let (quota, limit) = (Quota::FollowedSchedules, FOLLOWED_SCHEDULES.max);
+    let total = width::to_u64(state.followers.len()) + new_rows - 1;
+    // Below half of the limit no tenant is near its share, and counting takes time.
+    if total < limit / 2 || !has_shares(state) {
+        return within(quota, limit, total);
+    }
+    let others = width::to_u64(
+        state
+            .followers
+            .keys()
+            .filter(|(no, _)| *no != tenant)
+            .count(),
+    );
+    within_share(quota, limit, total - others, others)
+}
+
+/// The shortest path from `id` through one of `parents` back to `id`.
+fn cycle(
+    state: &Resident,
+    tenant: TenantNo,
+    id: &ScheduleId,
+    parents: &[ScheduleId],
+) -> Option<Vec<ScheduleId>> {
+    let mut reached_from: BTreeMap<ScheduleId, ScheduleId> = BTreeMap::new();
+    let mut queue = VecDeque::from([id.clone()]);
+    while let Some(next) = queue.pop_front() {
+        if parents.contains(&next) {
+            let upwards = std::iter::successors(Some(&next), |one| reached_from.get(*one));
+            return Some(std::iter::once(id).chain(upwards).cloned().collect());
+        }
+        for follower in state.followers_of(tenant, &next) {
+            if !reached_from.contains_key(&follower) {
+                reached_from.insert(follower.clone(), next.clone());
+                queue.push_back(follower);
+            }
+        }
+    }
+    None
+}
+
+/// Lists a schedule under its parents.
+///
+/// # Errors
+/// None, unless a row cannot be encoded.
+pub(crate) fn add(context: &mut Context<'_>, schedule: &Schedule) -> Result<(), Fault> {
+    change(context, schedule, |listed| {
+        listed.insert(schedule.id.clone())
+    })
+}
+
+/// Takes a schedule off the lists of its parents.
+///
+/// # Errors
+/// None, unless a row cannot be encoded.
+pub(crate) fn remove(context: &mut Context<'_>, schedule: &Schedule) -> Result<(), Fault> {
+    change(context, schedule, |listed| listed.remove(&schedule.id))
+}
+
+fn change(
+    context: &mut Context<'_>,
+    schedule: &Schedule,
+    edit: impl Fn(&mut BTreeSet<ScheduleId>) -> bool,
+) -> Result<(), Fault> {
+    let tenant = schedule.tenant;
+    for parent in parents(&schedule.spec.rule) {
+        let (name, key) = ((tenant, parent.clone()), keys::followers(tenant, parent));
+        let mut row = context
+            .state
+            .followers
+            .remove(&name)
+            .unwrap_or_else(|| Followers {
+                tenant,
+                parent: parent.clone(),
+                schedules: BTreeSet::new(),
+            });
+        edit(&mut row.schedules);
+        if row.schedules.is_empty() {
+            context.delete(Family::Meta, key);
+        } else {
+            context.put(Family::Meta, key, &row)?;
+            context.state.followers.insert(name, row);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! The replicated set of hosts.
+//!
+//! Callers: [`crate::apply`]; runs on every host and the API read it through [`known`]. A forgotten host counts as absent
+//! at once. Its row is deleted when a new host needs the space.
+
+use std::ops::ControlFlow;
+
+use crate::admin::written;
+use crate::apply::{Apply, NO_TENANT, Verdict};
+use crate::context::Context;
+use crate::history::first_rows;
+use crate::prefetch::Rows;
+use crate::resident::Resident;
+use punctual_base::fault::Fault;
+use punctual_base::ids::TenantNo;
+use punctual_base::limits::{HOST_BYTES, HOST_WORKERS, HOSTS};
+use punctual_base::time::Timestamp;
+use punctual_model::command::outcome::{Effect, GroupEvent, Outcome, Refusal, Written};
+use punctual_model::host::{self, Host, HostWorker, NoteHosts, RetireHost};
+use punctual_store::{Direction, Family, KeyRange, View, keys, value};
+
+fn stored(view: &dyn View, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault> {
+    let all = KeyRange::prefix(&keys::host(tenant, ""));
+    first_rows(view, (&all, Direction::Forward), HOSTS.longest())
+}
+
+/// The hosts of one tenant, or those of all tenants, by name.
+///
+/// # Errors
+/// [`Fault::Storage`] or [`Fault::Corrupt`].
+pub(crate) fn known(
+    view: &dyn View,
+    tenant: Option<TenantNo>,
+    now: Timestamp,
+) -> Result<Vec<Host>, Fault> {
+    let hosts = stored(view, tenant)?.into_iter();
+    Ok(hosts.filter_map(|host| host.known_at(now)).collect())
+}
+
+impl Apply for NoteHosts {
+    fn weight(&self) -> usize {
+        self.workers.len()
+    }
+
+    fn tenant(&self, _: &Resident) -> Option<TenantNo> {
+        self.tenant
+    }
+
+    fn reads(&self, rows: &mut Rows<'_>) {
+        for name in self.workers.iter().filter_map(|w| host::name_in(&w.labels)) {
+            rows.add(Family::Live, keys::host(self.tenant, name));
+        }
+    }
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let is_gone = |no| {
+            let row = context.state.tenants.get(&no);
+            row.is_none_or(|row| row.deletion.is_some())
+        };
+        if self.tenant.is_some_and(is_gone) {
+            return Err(Refusal::TenantNotFound.into());
+        }
+        let (mut done, mut free) = (0, None);
+        for worker in &self.workers {
+            let Some(name) = host::name_in(&worker.labels) else {
+                continue;
+            };
+            let key = keys::host(self.tenant, name);
+            let found: Option<Host> = context.get(Family::Live, &key)?;
+            if found.is_none() {
+                let left = free.map_or_else(|| free_rows(context, self.tenant), Ok)?;
+                free = Some(left.saturating_sub(1));
+                if left == 0 {
+                    context
+                        .effects
+                        .push(Effect::NoteGroup(GroupEvent::HostRejected));
+                    continue;
+                }
+            }
+            let known = found.and_then(|host| host.known_at(context.now));
+            let mut row = known.unwrap_or_else(|| Host {
+                tenant: self.tenant,
+                name: name.to_owned(),
+                first_seen_at: context.now,
+                workers: Vec::new(),
+            });
+            remember(&mut row, worker, context.now)?;
+            context.put(Family::Live, key, &row)?;
+            done += 1;
+        }
+        Ok(Outcome::Processed { done })
+    }
+}
+
+/// Makes `worker` the host's latest, and drops the oldest ones that do not fit.
+fn remember(host: &mut Host, worker: &HostWorker, now: Timestamp) -> Result<(), Fault> {
+    host.workers.retain(|(other, _)| other != worker);
+    host.workers.push((worker.clone(), now));
+    while host.workers.len() > HOST_WORKERS.longest()
+        || (host.workers.len() > 1 && value::encode(&*host)?.len() > HOST_BYTES.longest())
+    {
+        host.workers.remove(0);
+    }
+    Ok(())
+}
+
+/// How many more hosts fit. If few do, it first deletes the forgotten ones.
+fn free_rows(context: &mut Context<'_>, tenant: Option<TenantNo>) -> Result<usize, Fault> {
+    let (all, mut used) = (KeyRange::prefix(&keys::host(tenant, "")), 0);
+    View::scan(
+        &context.txn,
+        Family::Live,
+        &all,
+        Direction::Forward,
+        &mut |_, _| {
+            used += 1;
+            ControlFlow::Continue(())
+        },
+    )?;
+    if used >= HOSTS.longest() / 2 {
+        for host in stored(&context.txn, tenant)? {
+            let key = keys::host(tenant, &host.name);
+            if host.known_at(context.now).is_none() {
+                context.delete(Family::Live, key);
+                used -= 1;
+            }
+        }
+    }
+    Ok(HOSTS.longest().saturating_sub(used))
+}
+
+impl Apply for RetireHost {
+    fn tenant(&self, state: &Resident) -> Option<TenantNo> {
+        state.tenant_numbers.get(self.tenant.as_ref()?).copied()
+    }
+
+    fn reads(&self, _: &mut Rows<'_>) {}
+
+    fn apply(&self, context: &mut Context<'_>) -> Verdict {
+        let tenant = self
+            .tenant
+            .as_ref()
+            .map(|id| context.tenant(id))
+            .transpose()?;
+        let key = keys::host(tenant, &self.name);
+        let found: Option<Host> = context.get(Family::Live, &key)?;
+        if found.and_then(|host| host.known_at(context.now)).is_none() {
+            return Ok(written(Written::Unchanged, context.revision()));
+        }
+        context.delete(Family::Live, key);
+        let target = match &self.tenant {
+            Some(id) => format!("{id}/{}", self.name),
+            None => self.name.clone(),
+        };
+        context.audit(tenant.unwrap_or(NO_TENANT), "host.retire", target)?;
+        Ok(written(Written::Deleted, context.revision()))
+    }
+}

@@ -1,0 +1,155 @@
+//! Point reads of batches, chains and hosts.
+
+use super::{Found, Reader};
+use crate::history::first_rows;
+use crate::resident::read;
+use crate::{batches, hosts};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
+use punctual_base::limits::PARENT_RESULTS_BYTES;
+use punctual_model::batch::{BatchId, FollowUp, FollowUps, JobBatch};
+use punctual_model::chain::{ChainRun, Join};
+use punctual_model::execution::{Cause, Execution, ExecutionState};
+use punctual_model::host::Host;
+use punctual_store::{Direction, Family, KeyRange, keys};
+
+/// Replays of replays that are followed to find an execution's dependencies.
+const REPLAYS_FOLLOWED: usize = 10;
+
+/// How an execution ended that another one ran after.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ParentResult {
+    /// The parent schedule, in a chain.
+    pub schedule: Option<ScheduleId>,
+    pub execution: ExecutionId,
+    /// `None`: it is no longer in the history.
+    pub state: Option<ExecutionState>,
+    /// JSON text; empty: none.
+    pub result: Vec<u8>,
+    /// The result is left out, because it does not fit into [`PARENT_RESULTS_BYTES`].
+    pub truncated: bool,
+}
+
+#[allow(
+    clippy::missing_errors_doc,
+    reason = "all fail alike: the store cannot be read"
+)]
+impl Reader<'_> {
+    /// A batch.
+    pub fn batch(&self, tenant: TenantNo, id: &BatchId) -> Result<Option<JobBatch>, Fault> {
+        batches::find(self.store, tenant, id)
+    }
+
+    /// The follow-ups of a batch, in the order of [`JobBatch::follow_ups`].
+    pub fn follow_ups(&self, tenant: TenantNo, id: &BatchId) -> Result<Vec<FollowUp>, Fault> {
+        let row: Option<FollowUps> = read(self.store, Family::Live, &keys::follow_ups(tenant, id))?;
+        Ok(row.map(|row| row.items).unwrap_or_default())
+    }
+
+    /// What a schedule knows of its parents in one run, while it waits for them or for a replay.
+    pub fn join(
+        &self,
+        tenant: TenantNo,
+        id: &ScheduleId,
+        run: &ChainRun,
+    ) -> Result<Option<Join>, Fault> {
+        read(
+            self.store,
+            Family::Live,
+            &keys::join(tenant, &run.join_name(id)),
+        )
+    }
+
+    /// Up to `max` joins of a schedule: the manually triggered ones, then the others, each newest first.
+    pub fn joins(&self, tenant: TenantNo, id: &ScheduleId, max: usize) -> Result<Vec<Join>, Fault> {
+        let all = KeyRange::prefix(&keys::join(tenant, &format!("{id}@")));
+        first_rows(self.store, (&all, Direction::Backward), max)
+    }
+
+    /// The hosts of one tenant, or those whose workers serve all tenants, by name.
+    pub fn hosts(&self, tenant: Option<TenantNo>) -> Result<Vec<Host>, Fault> {
+        hosts::known(self.store, tenant, self.now())
+    }
+
+    /// The results of the parents of a chained run, or of the executions in `after`. Reads nothing for other executions,
+    /// except for replays.
+    pub fn parent_results(&self, execution: &Execution) -> Result<Vec<ParentResult>, Fault> {
+        let chained = execution.links.iter().flat_map(|links| &links.parents);
+        let mut parents: Vec<_> = chained
+            .map(|run| (Some(run.schedule.clone()), run.execution.clone()))
+            .collect();
+        if execution.occurrence.is_none() {
+            parents.extend(
+                self.dependencies(execution)?
+                    .into_iter()
+                    .map(|id| (None, id)),
+            );
+        }
+        let (mut results, mut room) = (Vec::new(), PARENT_RESULTS_BYTES.longest());
+        for (schedule, id) in parents {
+            let follows_replays = schedule.is_none() && execution.cause == Cause::Replay;
+            let mut parent = self.result_of(execution.tenant, id, follows_replays)?;
+            parent.schedule = schedule;
+            match room.checked_sub(parent.result.len()) {
+                Some(left) => room = left,
+                None => (parent.result, parent.truncated) = (Vec::new(), true),
+            }
+            results.push(parent);
+        }
+        Ok(results)
+    }
+
+    /// The `after` that an execution was submitted with, or the one that it replays.
+    fn dependencies(&self, execution: &Execution) -> Result<Vec<ExecutionId>, Fault> {
+        let after = |row: &Execution| {
+            let awaited = row
+                .awaited
+                .as_ref()
+                .filter(|_| row.cause == Cause::Dependency);
+            awaited.map(|awaited| awaited.after.executions.clone())
+        };
+        let (mut found, mut original) = (after(execution), execution.replay_of.clone());
+        for _ in 0..REPLAYS_FOLLOWED {
+            let Some(id) = original.take() else { break };
+            if let Some(earlier) = self.execution(execution.tenant, &id)? {
+                found = after(earlier.execution());
+                original.clone_from(&earlier.execution().replay_of);
+            }
+        }
+        Ok(found.unwrap_or_default())
+    }
+
+    /// With `follows_replays`, the latest replay stands in for an execution that did not succeed.
+    fn result_of(
+        &self,
+        tenant: TenantNo,
+        mut id: ExecutionId,
+        follows_replays: bool,
+    ) -> Result<ParentResult, Fault> {
+        let mut found = self.execution(tenant, &id)?;
+        for _ in 0..REPLAYS_FOLLOWED {
+            match &found {
+                Some(Found::Final(done))
+                    if follows_replays && done.execution.state != ExecutionState::Succeeded =>
+                {
+                    let Some(replay) = &done.replayed_as else {
+                        break;
+                    };
+                    id = replay.clone();
+                }
+                _ => break,
+            }
+            found = self.execution(tenant, &id)?;
+        }
+        Ok(ParentResult {
+            schedule: None,
+            execution: id,
+            state: found.as_ref().map(Found::state),
+            result: match found {
+                Some(Found::Final(done)) => done.result,
+                _ => Vec::new(),
+            },
+            truncated: false,
+        })
+    }
+}

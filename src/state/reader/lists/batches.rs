@@ -1,0 +1,99 @@
+//! Pages of batches and their members, and the ledger at one nominal time.
+
+use super::page::Filling;
+use super::{Listing, PageOf, Size};
+use punctual_base::fault::Fault;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::batch::{BatchId, BatchTask, JobBatch, Member};
+use punctual_model::execution::Cause;
+use punctual_model::history::LedgerRow;
+use punctual_store::value::{self, Stored};
+use punctual_store::{Direction, keys};
+
+/// Ledger rows that are searched for the outcome of one nominal time.
+const LEDGER_ROWS: usize = 50;
+
+impl Listing {
+    /// A tenant's batches before `before`, newest first.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn batches(
+        &self,
+        tenant: TenantNo,
+        before: Option<&[u8]>,
+        size: Size,
+        mut keep: impl FnMut(&JobBatch) -> bool,
+    ) -> Result<PageOf<JobBatch>, Fault> {
+        let keep = |batch: &JobBatch| !batch.is_at(BatchTask::Remove) && keep(batch);
+        self.page_of(
+            &keys::of_tenant(keys::BATCH, tenant),
+            (before, Direction::Backward),
+            size,
+            keep,
+        )
+    }
+
+    /// A batch's members after `after`, in the order in which they were added; hosts by name.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn members(
+        &self,
+        tenant: TenantNo,
+        batch: &BatchId,
+        after: Option<&[u8]>,
+        size: Size,
+        keep: impl FnMut(&Member) -> bool,
+    ) -> Result<PageOf<Member>, Fault> {
+        self.page_of(
+            &keys::member(tenant, batch, ""),
+            (after, Direction::Forward),
+            size,
+            keep,
+        )
+    }
+
+    fn page_of<T: Stored>(
+        &self,
+        prefix: &[u8],
+        from: (Option<&[u8]>, Direction),
+        size: Size,
+        mut keep: impl FnMut(&T) -> bool,
+    ) -> Result<PageOf<T>, Fault> {
+        self.filtered(prefix, from, Filling::new(size), |rows| {
+            let mut items = Vec::with_capacity(rows.len());
+            for (_, bytes) in rows {
+                let row: T = value::decode(bytes)?;
+                items.push(keep(&row).then_some((bytes.len(), row)));
+            }
+            Ok(items)
+        })
+    }
+
+    /// The latest ledger row of a schedule's nominal time, or the skipped range that contains it.
+    ///
+    /// # Errors
+    /// [`Fault::Storage`] or [`Fault::Corrupt`].
+    pub fn ledger_at(
+        &self,
+        tenant: TenantNo,
+        schedule: &ScheduleId,
+        at: Timestamp,
+    ) -> Result<Option<LedgerRow>, Fault> {
+        let before = at.plus(Millis(1)).since(Timestamp::MIN).0.to_be_bytes();
+        let page = self.ledger(
+            (tenant, schedule),
+            (0, &[]),
+            Some(&before),
+            Size::of(LEDGER_ROWS),
+        )?;
+        Ok(page.items.into_iter().find(|row| match row {
+            LedgerRow::Ran {
+                nominal_at, cause, ..
+            } => *nominal_at == at && *cause != Cause::Triggered,
+            LedgerRow::Skipped { record, .. } => (record.from..=record.to).contains(&at),
+        }))
+    }
+}
