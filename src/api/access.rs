@@ -221,6 +221,12 @@ impl Rights {
         self.token.as_ref().is_none_or(|t| t.spec.queues.is_none())
     }
 
+    /// Whether the token can access all tenants.
+    #[must_use]
+    pub fn reaches_all_tenants(&self) -> bool {
+        self.token.as_ref().is_none_or(|t| t.spec.tenants.is_none())
+    }
+
     /// Whether every tenant and every queue is reached.
     #[must_use]
     pub fn is_whole(&self) -> bool {

@@ -4,12 +4,15 @@
 //! the canonical form that idempotency compares. Callers: handlers, `api::idempotency`.
 //! Invariants: nothing here recurses deeper than [`DEPTH_MAX`]; raw values keep their text.
 
+mod schedule;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+pub use self::schedule::{ScheduleBody, ScheduleItems};
 use crate::issues::{At, Issues, escape};
 use crate::problem::{Code, Error};
 use crate::strict::{Notes, Strict};

@@ -7,6 +7,7 @@
 //! 2. Nothing here is a gate: apply checks each step again (`state::control`). Checks here make refusals come before the first change.
 
 pub(crate) mod applying;
+mod chains;
 mod channels;
 mod expressions;
 mod foreign;

@@ -11,6 +11,7 @@ use crate::convert::{brake, policy, rule};
 use punctual_base::ids::{QueueId, TenantId};
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::{Millis, Timestamp};
+use punctual_model::batch;
 use punctual_model::brake::BrakeSpec;
 use punctual_model::policy::{MisfirePolicy, OverlapPolicy, RetryPolicy};
 use punctual_model::schedule::ScheduleSpec;
@@ -186,6 +187,10 @@ fn calls() -> Vec<(&'static str, Value)> {
         ("Backfill", backfill),
         ("Cancel", json!({"mode": wire::CancelMode::default()})),
         ("Claim", claim),
+        (
+            "CreateBatch",
+            json!({"queue": QueueId::default_queue().as_str(), "expires_after": Span(batch::EXPIRES_AFTER)}),
+        ),
         ("CreateOperation", operation),
         ("FailItem", json!({"retryable": RETRYABLE})),
         (

@@ -9,6 +9,7 @@
 //! 3. Everything but the search for the leases that fill a limit is bounded by constants, because apply waits meanwhile.
 
 mod execution;
+mod groups;
 mod queue;
 mod schedule;
 mod workers;

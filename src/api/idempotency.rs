@@ -4,10 +4,11 @@
 //! anything is planned. Callers: `api::actions`.
 //! Invariants:
 //! 1. Effect and answer are stored in one log entry (apply does that); what is here only saves work.
-//! 2. Scope: tenant (in the path), method and path. Content: the canonical JSON of the body.
+//! 2. Scope: tenant (in the path), method, path and the parameter `batch`. Content: the canonical JSON of the body.
 //! 3. An item of a batch has a key of its own: the one in `idempotency_keys`, or one made from the batch's key and its
 //!    position.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -82,7 +83,11 @@ impl Api {
         };
         check_key(text).map_err(|detail| Error::parameter("header:idempotency-key", detail))?;
         let key = Idempotency {
-            hash: scope_hash(&call.request.method, &call.request.path, text),
+            hash: scope_hash(
+                &call.request.method,
+                &scope(call, &call.request.path)?,
+                text,
+            ),
             fingerprint: fingerprint(&canonical(&call.request.body)),
         };
         if !self.under_way.0.lock().insert(key.hash) {
@@ -207,6 +212,7 @@ pub fn keys_of_items(
     }
     let parent = request.path.rsplit_once('/').unwrap_or_default().0;
     let path = format!("{parent}/executions");
+    let path = scope(call, &path)?;
     let mut scoped = Vec::with_capacity(items.len());
     for (i, (key, item)) in keys.iter().zip(items).enumerate() {
         if let Some(Err(detail)) = key.as_deref().map(check_key) {
@@ -219,6 +225,14 @@ pub fn keys_of_items(
     }
     issues.finish()?;
     Ok(scoped)
+}
+
+/// The path that keys are scoped to. Each batch has its own keys, or a key that was used for another batch would add nothing.
+fn scope<'a>(call: &Call, path: &'a str) -> Result<Cow<'a, str>, Error> {
+    Ok(match call.param("batch")? {
+        Some(batch) => format!("{path}?batch={batch}").into(),
+        None => path.into(),
+    })
 }
 
 fn scope_hash(method: &str, path: &str, key: &str) -> [u8; 16] {

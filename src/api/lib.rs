@@ -21,6 +21,7 @@ pub mod actions;
 mod additions;
 pub mod body;
 pub mod call;
+mod chains;
 pub mod control;
 pub mod convert;
 pub mod cursor;

@@ -71,6 +71,8 @@ codes! {
     CalendarNotFound: "calendar_not_found", 404, false, "The calendar does not exist.";
     ChannelNotFound: "channel_not_found", 404, false, "The channel does not exist.";
     ExecutionNotFound: "execution_not_found", 404, false, "The execution does not exist.";
+    BatchNotFound: "batch_not_found", 404, false, "The batch does not exist.";
+    HostNotFound: "host_not_found", 404, false, "The host is not known.";
     OperationNotFound: "operation_not_found", 404, false, "The operation does not exist.";
     PlanNotFound: "plan_not_found", 404, false, "The plan does not exist.";
     ResourceNotFound: "resource_not_found", 404, false, "No manifest manages a resource of this name.";
@@ -84,6 +86,8 @@ codes! {
     Overlap: "overlap", 409, false, "The schedule's previous execution has not finished.";
     DependencyNotFound: "dependency_not_found", 422, false, "A dependency of the execution does not exist.";
     DependencyUnmet: "dependency_unmet", 409, false, "A dependency of the execution did not end with the required result.";
+    ScheduleCycle: "schedule_cycle", 422, false, "The schedule would run after itself.";
+    BatchClosed: "batch_closed", 409, false, "The batch's state does not allow this change.";
     CalendarInUse: "calendar_in_use", 409, false, "The calendar is used by a schedule.";
     ScheduleCompleted: "schedule_completed", 409, false, "The schedule is completed.";
     NotFinal: "not_final", 409, false, "The execution has not finished.";

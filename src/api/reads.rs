@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::Api;
 use crate::actions::schedules::upcoming;
 use crate::call::Call;
-use crate::convert::{execution, lease, queue, rule, schedule};
+use crate::convert::{chain, execution, lease, queue, rule, schedule};
 use crate::explain::brief;
 use crate::problem::{Code, Error};
 use punctual_base::fault::Fault;
@@ -197,7 +197,7 @@ impl ScheduleView<'_> {
         status: &ScheduleStatus,
         open: wire::OpenCounts,
         is_basic: bool,
-    ) -> wire::Schedule {
+    ) -> wire::FullSchedule {
         let (row, compiled) = (self.row, self.rule.as_ref());
         let warnings = compiled.map(|c| rule::warnings(c, self.now.shown()));
         let mut warnings = warnings.unwrap_or_default();
@@ -290,7 +290,7 @@ impl Api {
         call: &Call,
         tenant: &TenantId,
         id: &ScheduleId,
-    ) -> Result<(wire::Schedule, Revision), Error> {
+    ) -> Result<(wire::FullSchedule, Revision), Error> {
         self.read_schedule_of(call, tenant, id, None)
     }
 
@@ -304,7 +304,7 @@ impl Api {
         tenant: &TenantId,
         id: &ScheduleId,
         written: Option<(u64, Revision)>,
-    ) -> Result<(wire::Schedule, Revision), Error> {
+    ) -> Result<(wire::FullSchedule, Revision), Error> {
         let now = self.leader.now();
         let reader = self.state(call);
         let (current, mut status) = schedule_rows(&reader, tenant, id)?;
@@ -329,7 +329,8 @@ impl Api {
         }
         let row = view.row;
         let revision = written.map_or(row.revision, |(_, revision)| revision);
-        let mut shown = view.show(&status, open, !call.rights.sees_payloads());
+        let mut full = view.show(&status, open, !call.rights.sees_payloads());
+        let shown = &mut full.base;
         shown.revision = call.told(revision);
         if let Some(told) = &mut shown.status {
             let warnings = self.delivery_warnings(tenant.as_str(), &row.spec.template);
@@ -342,7 +343,7 @@ impl Api {
         if let Some((told, rule)) = shown.status.as_mut().zip(planned) {
             told.upcoming = upcoming(status.next, rule, UPCOMING);
         }
-        Ok((shown, revision))
+        Ok((full, revision))
     }
 
     /// Reads and shows one execution.
@@ -355,7 +356,7 @@ impl Api {
         tenant: &TenantId,
         id: &ExecutionId,
         image: Image,
-    ) -> Result<(wire::Execution, Revision), Error> {
+    ) -> Result<(wire::FullExecution, Revision), Error> {
         let now = self.leader.now();
         let reader = self.state(call);
         let mut found = execution_rows(&reader, tenant, id)?;
@@ -374,7 +375,8 @@ impl Api {
         let now = now.max(reader.now());
         let mut shown = show_execution((&reader, now), tenant, &found, payload);
         shown.execution_id = call.told_id(id).unwrap_or_default();
-        let shown = call.rights.shown_execution(shown);
+        let added = chain::execution_added(found.execution());
+        let shown = wire::Extended::new(call.rights.shown_execution(shown), added);
         Ok((shown, found.execution().revision))
     }
 }

@@ -35,6 +35,7 @@ mod explain;
 mod feed;
 mod fields;
 mod forecast;
+mod groups;
 mod heavy;
 mod history;
 mod http_calls;

@@ -37,19 +37,6 @@ pub struct CreateBatch {
     pub on_end: Option<SubmitExecution>,
 }
 
-/// A request to submit executions as members of a batch. Each item is accepted or rejected on its own.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct AddToBatch {
-    /// The submissions, at most 1,000. An item without `queue` goes to the batch's queue.
-    #[schema(required)]
-    pub items: Vec<SubmitExecution>,
-    /// Id of the member whose job sends this request. A sealed batch accepts executions only from its own unfinished members.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub added_by: Option<String>,
-}
-
 /// A group of executions that is tracked as a whole. A schedule with `each` creates one batch for each run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]

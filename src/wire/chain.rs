@@ -91,7 +91,7 @@ pub struct LeaseAdded {
     /// its `after`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<ParentResult>,
-    /// The batch that the execution is a member of. The job can add executions to it, with its own id in `added_by`.
+    /// The batch that the execution is a member of. The job can add members by submitting with `?batch=ID&added_by=ITS_OWN_ID`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch_id: Option<String>,
     /// The host that the execution is for, in a run on every host.

@@ -87,7 +87,7 @@ mod worker;
 pub use audit::{AuditLink, AuditRecord, LinkedRecord};
 pub use backup::BackupStatus;
 pub use batch::{KeyedBatch, KeyedResult, KeyedResults};
-pub use batches::{AddToBatch, Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host};
+pub use batches::{Batch, BatchCounts, BatchFollowUp, BatchMember, CreateBatch, Host};
 pub use brake::{Brake, BrakeStatus};
 pub use calendar::{Calendar, CalendarStatus, Move, Moves, PutTzdata, Tzdata};
 pub use chain::{

@@ -89,8 +89,8 @@ impl Api {
         if let Some(answer) = self.recall(purpose.key, tenant.as_str())? {
             return Ok(Done::of(answer)?);
         }
-        let now = self.leader.now();
-        let command = self.submission(call, &At::Root, body, (tenant, now))?;
+        let (now, target) = (self.leader.now(), self.target(call, tenant)?);
+        let command = self.submission_to(call, &At::Root, body, (tenant, now, target.as_ref()))?;
         let command = Command::Execution(ExecutionCommand::Submit(Box::new(command)));
         self.carry_or_refuse(call, &purpose, command).await
     }
@@ -106,14 +106,14 @@ impl Api {
         (items, traceparents): (Vec<wire::SubmitExecution>, &[Option<String>]),
         purposes: &[Purpose],
     ) -> Result<Vec<Result<Option<Done>, Error>>, Error> {
-        let now = self.leader.now();
+        let (now, target) = (self.leader.now(), self.target(call, tenant)?);
         let root = At::Root;
         let place = root.key("items");
         let mut results: Vec<Result<Option<Done>, Error>> = Vec::with_capacity(items.len());
         let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
         let mut places = Vec::with_capacity(items.len());
         for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
-            match self.submission(call, &place.index(i), item, (tenant, now)) {
+            match self.submission_to(call, &place.index(i), item, (tenant, now, target.as_ref())) {
                 Ok(mut command) => {
                     if let Some(Some(own)) = traceparents.get(i)
                         && is_traceparent(own)

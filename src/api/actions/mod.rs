@@ -7,6 +7,7 @@
 //! 2. A dry run is the same write on a copy of the state: [`Api::carry`] knows where a command belongs, actions do not.
 
 pub mod admin;
+mod batches;
 pub mod executions;
 pub mod leases;
 pub mod operations;

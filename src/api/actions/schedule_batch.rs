@@ -41,9 +41,10 @@ impl Api {
     pub async fn put_schedules(
         self: &Arc<Self>,
         batch: &Batch<'_>,
-        items: Vec<wire::Schedule>,
+        items: Vec<wire::FullSchedule>,
     ) -> Result<Vec<wire::ScheduleResult>, Error> {
-        let ids: Vec<Option<String>> = items.iter().map(|i| i.schedule_id.clone()).collect();
+        let ids: Vec<Option<String>> = items.iter().map(|i| i.base.schedule_id.clone()).collect();
+        let together: Arc<BTreeSet<String>> = Arc::new(ids.iter().flatten().cloned().collect());
         let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
         let mut fresh: Vec<(usize, Put)> = Vec::with_capacity(items.len());
         let mut envelopes = Vec::with_capacity(items.len());
@@ -51,7 +52,7 @@ impl Api {
         let mut names = BTreeSet::new();
         for (i, item) in items.into_iter().enumerate() {
             results.push(None);
-            let put = match self.item(batch, i, item) {
+            let put = match self.item(batch, (i, item), &together) {
                 Ok(put) => put,
                 Err(error) => {
                     set(&mut results, i, Err(error));
@@ -83,20 +84,25 @@ impl Api {
         Ok(shown.map(|(id, result)| shown_result(id, result)).collect())
     }
 
-    fn item(&self, batch: &Batch<'_>, index: usize, body: wire::Schedule) -> Result<Put, Error> {
+    fn item(
+        &self,
+        batch: &Batch<'_>,
+        (index, body): (usize, wire::FullSchedule),
+        together: &Arc<BTreeSet<String>>,
+    ) -> Result<Put, Error> {
         let mut issues = Issues::default();
         let root = At::Root;
         let items = root.key("items");
         let at = items.index(index);
         let place = at.key("schedule_id");
-        let id = match body.schedule_id.as_deref() {
+        let id = match body.base.schedule_id.as_deref() {
             None => {
                 issues.add(&place, "required", "is required in a batch");
                 None
             }
             Some(text) => crate::convert::schedule_name(&mut issues, &place, text),
         };
-        let expect = match body.revision.as_deref().map(str::parse::<Revision>) {
+        let expect = match body.base.revision.as_deref().map(str::parse::<Revision>) {
             None => Expect::Any,
             Some(Ok(revision)) => Expect::Revision(revision),
             Some(Err(_)) => {
@@ -115,6 +121,7 @@ impl Api {
             of_body: expect != Expect::Any,
             drops_pending: false,
             purpose: batch.purpose.item(index),
+            together: Some(Arc::clone(together)),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::body;
+use crate::body::{self, ScheduleBody};
 use crate::problem::{Code, Error};
 use punctual_wire as wire;
 use punctual_wire::http_call::KIND;
@@ -40,19 +40,19 @@ impl Patch {
     ///
     /// # Errors
     /// `malformed_json`; `invalid_request` with places in the merged document, which has the patch's own.
-    pub fn onto(&self, schedule: &wire::Schedule) -> Result<wire::Schedule, Error> {
+    pub fn onto(&self, schedule: &wire::FullSchedule) -> Result<wire::FullSchedule, Error> {
         let base = serde_json::to_vec(schedule).map_err(|e| {
             let detail = format!("a schedule does not serialise: {e}");
             Error::new(Code::Internal, detail)
         })?;
         let merged = body::merge_patch(&base, &self.text)?;
-        body::read::<wire::Schedule>(&body::removals(&self.text, OBJECTS))?;
-        let mut body: wire::Schedule = body::read(&merged)?;
+        body::read::<ScheduleBody>(&body::removals(&self.text, OBJECTS))?;
+        let ScheduleBody(mut body) = body::read(&merged)?;
         // What a patch leaves out stays, so that of a basic view is whole enough.
-        body.view = None;
+        body.base.view = None;
         let payload = body::member(&self.text, "payload").filter(|_| self.replaces_payload);
         if let Some(text) = payload {
-            body.payload = Some(wire::Json::from_stored(text.as_bytes()));
+            body.base.payload = Some(wire::Json::from_stored(text.as_bytes()));
         }
         Ok(body)
     }
@@ -61,15 +61,23 @@ impl Patch {
     ///
     /// # Errors
     /// `forbidden`, and those of [`Patch::onto`].
-    pub fn onto_hidden(&self, schedule: &wire::Schedule) -> Result<wire::Schedule, Error> {
-        let merged = self.onto(schedule).map_err(without_payload_text)?;
+    pub fn onto_hidden(&self, stored: &wire::FullSchedule) -> Result<wire::FullSchedule, Error> {
+        let wire::Extended {
+            base: merged,
+            added,
+            ..
+        } = self.onto(stored).map_err(without_payload_text)?;
+        let schedule = &stored.base;
         // What the patch says by itself. Whatever else is in `merged` comes from hidden text.
-        let own = self.onto(&wire::Schedule {
+        let visible = wire::Schedule {
             payload: None,
             http: None,
             notify: None,
             ..schedule.clone()
-        })?;
+        };
+        let own = self
+            .onto(&wire::Extended::new(visible, stored.added.clone()))?
+            .base;
         let has_url = |call: Option<&wire::HttpCall>| call.is_some_and(|call| call.url.is_some());
         let is_http = |schedule: &wire::Schedule| schedule.kind.as_deref() == Some(KIND);
         let becomes_http = schedule.http.is_none()
@@ -90,7 +98,7 @@ impl Patch {
             // A notification quotes the job's error, which often quotes its payload.
             "send the stored notification headers, or the errors of a hidden job, to another URL"
         } else {
-            return Ok(merged);
+            return Ok(wire::Extended::new(merged, added));
         };
         let detail = format!(
             "this token cannot read payloads, so it cannot {fix}; replace the whole schedule with PUT, or use a token \

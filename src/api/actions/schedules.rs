@@ -1,11 +1,13 @@
 //! Actions on schedules.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::Api;
 use crate::actions::schedule_patch::{Patch, without_payload_text};
 use crate::actions::{Done, Purpose, ROUNDS};
 use crate::call::Call;
+use crate::chains::check_parents;
 use crate::convert::outdated::Outdated;
 use crate::convert::rule::RuleContext;
 use crate::convert::schedule::{Definition, definition};
@@ -48,13 +50,16 @@ pub struct Put {
     pub drops_pending: bool,
     /// Why, under which key.
     pub purpose: Purpose,
+    /// The names of all schedules in the request, which may be parents before they exist. `None`: any parent may be missing,
+    /// because a plan has checked them.
+    pub together: Option<Arc<BTreeSet<String>>>,
 }
 
 /// Where a definition comes from.
 #[derive(Clone)]
 pub enum Body {
     /// It is whole, as sent.
-    Whole(Box<wire::Schedule>),
+    Whole(Box<wire::FullSchedule>),
     /// It is what the present one becomes.
     Patched(Patch),
 }
@@ -130,7 +135,7 @@ impl Api {
         }
         let now = self.leader.now().shown();
         let body = match &put.body {
-            Body::Whole(body) => wire::Schedule::clone(body),
+            Body::Whole(body) => wire::FullSchedule::clone(body),
             Body::Patched(patch) => {
                 let (row, status) = present.as_ref().ok_or(Refusal::ScheduleNotFound)?;
                 let view = self.view_schedule(call, &put.tenant, (row, status));
@@ -154,10 +159,12 @@ impl Api {
             _ => error,
         })?;
         let basis = almanac.basis(no, &definition.spec.rule);
-        call.reaches_queue(&definition.queue)?;
-        if let Some(notify) = &definition.spec.template.notify {
-            call.reaches_queue(&notify.queue)?;
-        }
+        self.check_references(
+            call,
+            (put, no),
+            &definition,
+            present.as_ref().map(|(row, _)| row),
+        )?;
         let Some((row, status)) = &present else {
             return self
                 .planned(call, put, (definition, basis), None, now)
@@ -177,11 +184,38 @@ impl Api {
             .map(Some)
     }
 
+    /// Checks the queues and parents that a definition names.
+    fn check_references(
+        &self,
+        call: &Call,
+        (put, no): (&Put, TenantNo),
+        definition: &Definition,
+        former: Option<&Schedule>,
+    ) -> Result<(), Error> {
+        call.reaches_queue(&definition.queue)?;
+        if let Some(notify) = &definition.spec.template.notify {
+            call.reaches_queue(&notify.queue)?;
+        }
+        if definition.spec.rule.parents().is_none() {
+            return Ok(());
+        }
+        let rules = (&definition.spec.rule, former.map(|row| &row.spec.rule));
+        // A schedule that names itself is rejected later, as a cycle.
+        let is_coming = |id: &ScheduleId| {
+            *id == put.id
+                || put
+                    .together
+                    .as_ref()
+                    .is_none_or(|names| names.contains(id.as_str()))
+        };
+        check_parents((&self.state(call), &call.rights), no, rules, is_coming)
+    }
+
     fn define(
         &self,
         (tenant, id): (&TenantId, &ScheduleId),
         (almanac, no): (&Almanac, TenantNo),
-        mut body: wire::Schedule,
+        mut full: wire::FullSchedule,
         present: Option<&(Schedule, ScheduleStatus)>,
         now: Timestamp,
     ) -> Result<Definition, Error> {
@@ -194,14 +228,15 @@ impl Api {
             previous: present.map(|(row, _)| &row.spec.rule),
             identity: &name,
         };
+        let body = &mut full.base;
         if let Some(defaults) = self.defaults_of(body.queue.as_deref()) {
             body.priority = body.priority.or(defaults.priority);
             body.retry = body.retry.or(defaults.retry);
             body.timeouts = body.timeouts.or(defaults.timeouts);
         }
         let stored = present.map(|(row, _)| &row.spec.template);
-        let outdated = Outdated::take(&mut body, stored);
-        let found = definition(&mut issues, &At::Root, body, (tenant, id), context);
+        let outdated = Outdated::take(body, stored);
+        let found = definition(&mut issues, &At::Root, full, (tenant, id), context);
         issues.finish_with(found.map(|found| outdated.put_back(found)))
     }
 
@@ -293,6 +328,7 @@ impl Api {
             reason: SkipReason::Superseded,
             blocker: None,
             local: None,
+            parent: None,
         }))
     }
 }
@@ -317,7 +353,7 @@ fn check_future(definition: &Definition, plan: &Plan, now: Timestamp) -> Result<
     // A rule that counts from ends has no next occurrence while something is open.
     let compiled = &definition.compiled;
     let waits = compiled.after_end().is_some() && compiled.next(now).is_some();
-    if plan.next.is_some() || waits {
+    if plan.next.is_some() || waits || definition.spec.rule.parents().is_some() {
         return Ok(());
     }
     let spec = &definition.spec;

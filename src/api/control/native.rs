@@ -64,7 +64,8 @@ pub(super) fn observe(
             let mut shown = spec_out(&row.spec, queue_name_of(reader, row.queue), false);
             // A write without an anchor keeps the one that is there.
             let wanted: Value = serde_json::from_str(wanted).unwrap_or_default();
-            shown.rule.anchor = shown
+            shown.base.rule.anchor = shown
+                .base
                 .rule
                 .anchor
                 .filter(|_| !wanted["rule"]["anchor"].is_null());
@@ -91,12 +92,13 @@ pub(super) fn observe(
 
 /// Leaves nothing to the schedule's queue: a canonical form cannot tell a default from a field that was left out, and what is
 /// written must be what was approved.
-fn whole(spec: &str) -> Result<Box<punctual_wire::Schedule>, Error> {
-    let mut body: Box<punctual_wire::Schedule> = Box::new(body::read(spec.as_bytes())?);
+fn whole(spec: &str) -> Result<Box<punctual_wire::FullSchedule>, Error> {
+    let body::ScheduleBody(mut full) = body::read(spec.as_bytes())?;
+    let body = &mut full.base;
     body.priority.get_or_insert(crate::defaults::PRIORITY);
     body.retry.get_or_insert_default();
     body.timeouts.get_or_insert_default();
-    Ok(body)
+    Ok(Box::new(full))
 }
 
 impl Api {
@@ -234,6 +236,7 @@ impl Api {
                 of_body: false,
                 drops_pending: false,
                 purpose: Purpose::unkeyed(None),
+                together: None,
             };
             put = self.plan_put(call, &wanted)?;
             if put.is_none() {

@@ -13,6 +13,8 @@ pub const OBJECTS: &[&str] = &[
     "channel",
     "tzdata",
     "execution",
+    "batch",
+    "host",
     "operation",
     "plan",
     "resource",
@@ -56,12 +58,11 @@ pub fn parts_of(record: &AuditRecord) -> Parts<'_> {
     let (target, _) = split_target(record);
     let object = record.action.split('.').next().unwrap_or_default();
     let (tenant, id) = match object {
-        "schedule" | "calendar" | "channel" | "execution" | "operation" | "lease" | "key" => {
-            match target.split_once('/') {
-                Some((tenant, id)) => (Some(tenant), id),
-                None => (None, target),
-            }
-        }
+        "schedule" | "calendar" | "channel" | "execution" | "batch" | "host" | "operation"
+        | "lease" | "key" => match target.split_once('/') {
+            Some((tenant, id)) => (Some(tenant), id),
+            None => (None, target),
+        },
         "resource" | "step" | "move" => {
             let name = target.strip_prefix("Schedule/");
             (name.and_then(|name| name.split('/').next()), target)

@@ -85,6 +85,7 @@ pub fn submission(
         fingerprint,
         replay_of: None,
         after,
+        batch: None,
     })
 }
 

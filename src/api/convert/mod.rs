@@ -6,7 +6,9 @@
 //! 2. What goes out reads back: a `PUT` of what a `GET` answered is the same definition.
 
 pub mod audit;
+pub mod batch;
 pub mod brake;
+pub mod chain;
 pub mod channel;
 pub mod execution;
 pub mod http_call;

@@ -33,11 +33,21 @@ pub fn rule(
     wire: wire::Rule,
     context: RuleContext<'_>,
 ) -> Option<(RuleSpec, Compiled)> {
+    rule_or_parents(issues, at, (wire, None), context)
+}
+
+/// Like [`rule`]. A chained schedule has `after` in place of the rule's times.
+pub fn rule_or_parents(
+    issues: &mut Issues,
+    at: &At<'_>,
+    (wire, after): (wire::Rule, Option<When>),
+    context: RuleContext<'_>,
+) -> Option<(RuleSpec, Compiled)> {
     let before = issues.is_empty();
     if wire.cron.is_none() {
         only_of_cron(issues, at, &wire);
     }
-    let mut spec = RuleSpec::new(when(issues, at, &wire, context)?);
+    let mut spec = RuleSpec::new(after.or_else(|| when(issues, at, &wire, context))?);
     spec.dialect = wire.dialect.unwrap_or_default();
     spec.day_match = wire.day_match;
     spec.dst_gap = wire.dst_gap.unwrap_or_default();
@@ -260,6 +270,8 @@ pub fn rule_out(model: &RuleSpec) -> wire::Rule {
         When::AfterEnd(delay) => out.after_end = Some((*delay).into()),
         When::Rrule(text) => out.rrule = Some(text.clone()),
         When::Iso8601(text) => out.iso8601 = Some(text.clone()),
+        // The parents are fields of the schedule.
+        When::After { .. } => {}
     }
     out
 }

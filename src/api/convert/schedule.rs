@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::convert::json::stored_json;
 use crate::convert::queue::{key_slots, preference, preference_out};
-use crate::convert::rule::{RuleContext, rule, rule_out};
+use crate::convert::rule::{RuleContext, rule_or_parents, rule_out};
 use crate::convert::{
-    concurrency_key, http_call, kind, labels, notify, paused, policy, queue_name, same_as_path,
+    chain, concurrency_key, http_call, kind, labels, notify, paused, policy, queue_name,
+    same_as_path,
 };
 use crate::defaults;
 use crate::issues::{At, Issues};
@@ -38,10 +39,15 @@ pub struct Definition {
 pub fn definition(
     issues: &mut Issues,
     at: &At<'_>,
-    wire: wire::Schedule,
+    body: wire::FullSchedule,
     (tenant, id): (&TenantId, &ScheduleId),
     context: RuleContext<'_>,
 ) -> Option<Definition> {
+    let (after, each) = (
+        chain::after(issues, at, &body),
+        chain::each(issues, at, &body),
+    );
+    let wire = body.base;
     let (named, owner) = (wire.schedule_id.as_deref(), wire.tenant.as_deref());
     same_as_path(issues, &at.key("schedule_id"), named, id.as_str());
     same_as_path(issues, &at.key("tenant"), owner, tenant.as_str());
@@ -85,7 +91,7 @@ pub fn definition(
     let pause_after_failures = wire
         .pause_after_failures
         .map(|n| issues.count(&place, n, &limits::PAUSE_AFTER_FAILURES));
-    let rule = rule(issues, &at.key("rule"), wire.rule, context);
+    let rule = rule_or_parents(issues, &at.key("rule"), (wire.rule, after), context);
     if !issues.is_empty() {
         return None;
     }
@@ -101,6 +107,7 @@ pub fn definition(
             past: wire.past.unwrap_or_default(),
             keep_for,
             pause_after_failures,
+            each,
         },
         compiled,
     })
@@ -212,55 +219,41 @@ pub struct Shown<'a> {
 }
 
 #[must_use]
-pub fn schedule_out(row: &Schedule, status: &ScheduleStatus, shown: Shown<'_>) -> wire::Schedule {
-    wire::Schedule {
-        incarnation: Some(row.incarnation),
-        generation: Some(row.generation),
-        revision: Some(row.revision.to_string()),
-        status: Some(status_out(
-            row,
-            status,
-            shown.open,
-            shown.local,
-            shown.warnings,
-        )),
-        ..definition_out(row, shown.tenant, shown.queue, shown.basic)
-    }
-}
-
-/// One definition of a schedule, towards answers; whoever knows says whether it is in force.
-#[must_use]
-pub fn generation_out(
+pub fn schedule_out(
     row: &Schedule,
-    tenant: &TenantId,
-    queue: String,
-    is_basic: bool,
-) -> wire::Generation {
-    wire::Generation {
-        generation: row.generation,
-        current: false,
-        since: Some(row.updated_at.into()),
-        revision: row.revision.to_string(),
-        schedule: definition_out(row, tenant, queue, is_basic),
-    }
+    status: &ScheduleStatus,
+    shown: Shown<'_>,
+) -> wire::FullSchedule {
+    let mut out = definition_out(row, shown.tenant, shown.queue, shown.basic);
+    out.base.incarnation = Some(row.incarnation);
+    out.base.generation = Some(row.generation);
+    out.base.revision = Some(row.revision.to_string());
+    out.base.status = Some(status_out(
+        row,
+        status,
+        shown.open,
+        shown.local,
+        shown.warnings,
+    ));
+    out
 }
 
 /// What a person defined, without what the server sets.
-fn definition_out(
+#[must_use]
+pub fn definition_out(
     row: &Schedule,
     tenant: &TenantId,
     queue: String,
     is_basic: bool,
-) -> wire::Schedule {
-    wire::Schedule {
-        schedule_id: Some(row.id.to_string()),
-        tenant: Some(tenant.to_string()),
-        ..spec_out(&row.spec, queue, is_basic)
-    }
+) -> wire::FullSchedule {
+    let mut out = spec_out(&row.spec, queue, is_basic);
+    out.base.schedule_id = Some(row.id.to_string());
+    out.base.tenant = Some(tenant.to_string());
+    out
 }
 
 /// The same without its name.
-pub(crate) fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wire::Schedule {
+pub(crate) fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wire::FullSchedule {
     let template = &spec.template;
     let http = http_call::shown(template);
     let mut requires = template.requires.clone();
@@ -270,7 +263,7 @@ pub(crate) fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wi
     let told = template.notify.as_ref();
     let told = told.map(|notify| notify::shown(notify, is_basic));
     let is_plain = http.is_none() && !is_basic;
-    wire::Schedule {
+    let base = wire::Schedule {
         description: Some(spec.description.clone()),
         kind: Some(template.kind.to_string()),
         queue: Some(queue),
@@ -295,7 +288,8 @@ pub(crate) fn spec_out(spec: &ScheduleSpec, queue: String, is_basic: bool) -> wi
         timeouts: Some(policy::timeouts_out(&template.timeouts)),
         notify: Some(told.unwrap_or_default()),
         ..wire::Schedule::default()
-    }
+    };
+    wire::Extended::new(base, chain::schedule_added(spec))
 }
 
 fn status_out(
@@ -332,6 +326,9 @@ fn status_out(
                 .skipped
                 .iter()
                 .map(|(reason, n)| (reason.as_str().to_owned(), *n))
+                .chain(
+                    (status.parent_skips > 0).then(|| ("parent".to_owned(), status.parent_skips)),
+                )
                 .collect(),
         },
         created_count: status.created_count,
@@ -380,8 +377,9 @@ pub fn created_out(cause: Cause, incarnation: u64, at: Timestamp) -> wire::Occur
 
 /// A row of the ledger, towards answers.
 #[must_use]
-pub fn ledger_out(row: &LedgerRow) -> wire::OccurrenceRecord {
-    match row {
+pub fn ledger_out(row: &LedgerRow) -> wire::FullOccurrence {
+    let mut added = wire::OccurrenceRecordAdded::default();
+    let base = match row {
         LedgerRow::Ran {
             nominal_at,
             incarnation,
@@ -399,8 +397,14 @@ pub fn ledger_out(row: &LedgerRow) -> wire::OccurrenceRecord {
         LedgerRow::Skipped {
             incarnation,
             record,
-        } => skipped_out(*incarnation, record),
-    }
+        } => {
+            let parent = record.parent.as_ref();
+            added.parent = parent.map(|skip| skip.schedule.to_string());
+            added.parent_reason = parent.map(|skip| skip.reason.as_str().to_owned());
+            skipped_out(*incarnation, record)
+        }
+    };
+    wire::Extended::new(base, added)
 }
 
 fn skipped_out(incarnation: u64, record: &SkipRecord) -> wire::OccurrenceRecord {

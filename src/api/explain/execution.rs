@@ -27,6 +27,10 @@ impl Sight<'_> {
             false => open("overlap"),
         });
         gates.push(after(execution));
+        if execution.is_host_run() {
+            gates.push(self.hosts_gate(execution)?);
+            return Ok(gates);
+        }
         gates.extend(self.looked_at(Gate::ALL, Subject::of(execution)));
         if let Some(queue) = self.reader.queue_name(execution.queue) {
             let wanted = Wanted {
@@ -269,6 +273,9 @@ pub(crate) fn brief(resident: &Resident, now: Timestamp, found: &Found) -> Optio
     }
     if execution.buffered {
         return Some("the execution before it".to_owned());
+    }
+    if execution.is_host_run() && execution.started_at.is_some() {
+        return Some("its hosts".to_owned());
     }
     match execution.state {
         ExecutionState::Waiting => return Some("its time".to_owned()),

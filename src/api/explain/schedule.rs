@@ -22,6 +22,7 @@ impl Sight<'_> {
         &self,
         schedule: &Schedule,
         status: &ScheduleStatus,
+        parents: Option<wire::ExplainedGate>,
     ) -> Vec<wire::ExplainedGate> {
         let paused = match &status.state {
             ScheduleState::Paused(pause) => shut_by("schedule_pause", "the schedule", pause, true),
@@ -42,7 +43,7 @@ impl Sight<'_> {
         // What is due during these pauses is skipped, not kept.
         let pauses = [Gate::ClusterPause, Gate::TenantPause];
         gates.extend(self.looked_at(&pauses, subject));
-        gates.push(due_gate(status, self.now.shown()));
+        gates.push(parents.unwrap_or_else(|| due_gate(status, self.now.shown())));
         gates.push(overlap_gate(schedule, status));
         let queue = Some(schedule.queue);
         let room = quotas::room_for(&self.reader, schedule.tenant, queue, None);
@@ -130,7 +131,7 @@ fn quota_gate(refusal: &Refusal) -> wire::ExplainedGate {
 /// The last nominal times that did not run, if nothing has run since.
 fn last_skip(status: &ScheduleStatus) -> Option<String> {
     let record = &status.last_skip.as_ref()?.record;
-    let reason = record.reason.as_str();
+    let reason = record.word();
     let (from, to) = (record.from, record.to);
     let blocker = record.blocker.as_ref();
     let blocker = blocker
@@ -158,7 +159,8 @@ pub(crate) fn explain_schedule(
         ScheduleState::Paused(pause) => ("paused", Some(pause.since)),
         ScheduleState::Completed { at } => ("completed", Some(*at)),
     };
-    let gates = sight.gates_of_schedule(&schedule, &status);
+    let parents = sight.parents_gate(&schedule)?;
+    let gates = sight.gates_of_schedule(&schedule, &status, parents);
     let mut waiting = Vec::new();
     for id in status.open.iter().take(OPEN_SHOWN) {
         if let Some(found) = sight.reader.execution(schedule.tenant, id)? {

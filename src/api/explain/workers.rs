@@ -36,9 +36,17 @@ pub(super) struct Crew<'a> {
 impl<'a> Crew<'a> {
     pub(super) fn of(sight: &'a Sight<'_>, queue: &'a QueueId) -> Self {
         let (now, office) = (sight.now, sight.reader.cluster.took_office_at);
+        let (reader, no) = (&sight.reader, sight.reader.queue_numbers.get(queue));
+        let mut present = present(&sight.workers, queue, now);
+        // Until a worker claims from this leader, only its leases show which queues it serves.
+        present.retain(|w| {
+            let held = reader.held.get(&w.worker).into_iter().flatten();
+            let mut leases = held.filter_map(|key| reader.leases.get(key));
+            w.has_claimed || leases.any(|lease| Some(&lease.queue) == no)
+        });
         Self {
             queue,
-            present: present(&sight.workers, queue, now),
+            present,
             watched_from: (now.since(office) < GONE).then_some(office),
             names_kinds: sight.rights.is_whole(),
         }
@@ -168,6 +176,7 @@ mod tests {
             leased: 0,
             polling,
             draining: false,
+            has_claimed: true,
             takes: Filter {
                 kinds: kinds.map(|kinds| kinds.iter().map(kind).collect()),
                 labels: BTreeMap::from([("zone".into(), "a".into())]),

@@ -12,6 +12,7 @@ use self::source::Source;
 use crate::Api;
 use crate::actions::{Done, unexpected};
 use crate::call::Call;
+use crate::convert::chain::execution_added;
 use crate::convert::execution::cancelled_out;
 use crate::cursor::ListQuery;
 use crate::handlers::{deleted_reply, words};
@@ -30,6 +31,10 @@ use punctual_wire as wire;
 
 const KEEP_LATEST: &str = "Replaces the waiting execution that has the same unique key, so that only the latest payload runs. A running execution \
  with that key continues, and the new one runs after it. The key's `on_conflict` must be `buffer_one` or omitted.";
+const BATCH: &str = "Adds the new executions to this batch, whose queue is then the default. A submission that finds an existing \
+    execution adds no member.";
+const ADDED_BY: &str = "With `batch`: the id of the member whose job sends this request. A sealed batch accepts executions only \
+    from its own unfinished members.";
 const CONTAINS: &str =
     "Only executions whose id, kind or schedule name contains this text, ignoring case.";
 const COLLECTION: &str = "/v1/tenants/{tenant}/executions";
@@ -50,6 +55,8 @@ fn writes() -> Vec<Route> {
         Code::IdConflict,
         Code::UniqueKeyHeld,
         Code::DependencyNotFound,
+        Code::BatchNotFound,
+        Code::BatchClosed,
         Code::QuotaReached,
         Code::QuotaExceeded,
         Code::QueueNotAllowed,
@@ -59,12 +66,14 @@ fn writes() -> Vec<Route> {
             .says("executions", "Submits work, to run now or later.")
             .writes()
             .param("keep_latest", "boolean", KEEP_LATEST)
+            .param("batch", "string", BATCH)
+            .param("added_by", "string", ADDED_BY)
             .adds_work()
             .takes::<wire::SubmitExecution>()
             .gives::<wire::Execution>(201, "The new execution. With `Prefer: return=minimal`, the response contains only its id.")
             .gives::<wire::Execution>(200, "An existing execution, or the result of a dry run.")
             .refuses(SUBMIT),
-        batch::route().param("keep_latest", "boolean", KEEP_LATEST),
+        batch::route().param("keep_latest", "boolean", KEEP_LATEST).param("batch", "string", BATCH).param("added_by", "string", ADDED_BY),
         Route::new(
             "POST",
             "/v1/tenants/{tenant}/executions/{execution}:cancel",
@@ -202,7 +211,7 @@ fn shown_after(
     call: &Call,
     (tenant, id): (&TenantId, &ExecutionId),
     done: &Done,
-) -> Result<(wire::Execution, Revision), Error> {
+) -> Result<(wire::FullExecution, Revision), Error> {
     let image = match submitted(done) {
         Ok((Written::Created | Written::Replaced, _)) => Image::CreatedAt(done.index),
         _ => Image::Basic,
@@ -214,13 +223,16 @@ fn shown_after(
                 tenant: tenant.to_string(),
                 ..wire::Execution::default()
             };
-            Ok((bare, Revision::new(done.index, 0)))
+            Ok((
+                wire::Extended::new(bare, Default::default()),
+                Revision::new(done.index, 0),
+            ))
         }
         shown => shown,
     }
 }
 
-fn submitted(done: &Done) -> Result<(Written, ExecutionId), Error> {
+pub(crate) fn submitted(done: &Done) -> Result<(Written, ExecutionId), Error> {
     match &done.outcome {
         Outcome::Submitted {
             written, execution, ..
@@ -315,7 +327,8 @@ async fn list(
         for found in &found.items {
             let payload = payload(&listing, no, found, query.is_full)?;
             let shown = show_execution((&api.replica.resident(), now), &tenant, found, payload);
-            items.push(rights.shown_execution(shown));
+            let added = execution_added(found.execution());
+            items.push(wire::Extended::new(rights.shown_execution(shown), added));
         }
         Ok(wire::Page {
             items,

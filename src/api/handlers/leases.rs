@@ -1,5 +1,7 @@
 //! The worker's calls, and an operator's revoke.
 
+mod claimed;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +26,8 @@ use punctual_wire::limits;
 const REPORTS_WRITTEN: Duration = Duration::from_millis(250);
 /// A response with more payload bytes than this is encoded off the serving threads.
 const LARGE_PAYLOADS: usize = 512 * 1024;
+/// So is a response with more parents than this, whose results could be as large.
+const INLINE_PARENTS: usize = LARGE_PAYLOADS / limits::RESULT_BYTES.longest();
 
 #[must_use]
 pub fn routes() -> Vec<Route> {
@@ -166,7 +170,7 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
             server_time: Some(api.leader.now().into()),
             ..wire::ClaimResult::default()
         };
-        return claim_reply(&api, answer);
+        return claimed::reply(&api, answer, &[]);
     }
     let chunks = put_logs_first(&api, &call, (&claim.worker, logs), &mut claim.reports).await;
     let paced = api.shares.reports.pace(&call, claim.reports.len()).await?;
@@ -185,20 +189,16 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     claimed.reports.drain(..chunks.min(claimed.reports.len()));
     claimed.reports = woven(&heard, claimed.reports);
     let bytes: usize = claimed.bodies.iter().flatten().map(Vec::len).sum();
+    let is_large =
+        bytes > LARGE_PAYLOADS || claimed::parent_count(&claimed.leases) > INLINE_PARENTS;
     let reply = move |api: &Api| {
         let answer = lease::claimed_out(&claimed, &items, &api.replica.resident());
-        claim_reply(api, answer)
+        claimed::reply(api, answer, &claimed.leases)
     };
-    match bytes > LARGE_PAYLOADS {
+    match is_large {
         true => api.long_read(reply).await,
         false => reply(&api),
     }
-}
-
-fn claim_reply(api: &Api, answer: wire::ClaimResult) -> Result<Reply, Error> {
-    let mut added = wire::ClaimResultAdded::default();
-    added.accepts_logs = api.replica.resident().cluster.level() >= write::LEVEL;
-    Reply::json(200, &wire::Extended::new(answer, added))
 }
 
 async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

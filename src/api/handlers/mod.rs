@@ -3,6 +3,7 @@
 pub mod audit;
 pub mod backup;
 mod backup_status;
+mod batches;
 mod brakes;
 pub(crate) mod calendars;
 pub(crate) mod channels;
@@ -13,6 +14,7 @@ pub mod executions;
 pub mod explain;
 mod feed;
 mod forecast;
+mod hosts;
 pub mod kinds;
 mod label_index;
 pub mod leases;
@@ -57,6 +59,8 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Produce, executions::routes()));
     rows.extend(needing(Right::Produce, dead_letters::routes()));
     rows.extend(needing(Right::Produce, operations::routes()));
+    rows.extend(needing(Right::Produce, batches::routes()));
+    rows.extend(needing(Right::Operate, hosts::routes()));
     rows.extend(plans::routes());
     rows.extend(resources::routes());
     rows.extend(providers::routes());

@@ -2,6 +2,7 @@
 //! trigger, delete), [`read`].
 
 mod act;
+mod chain;
 mod read;
 mod write;
 
@@ -19,6 +20,7 @@ pub fn routes() -> Vec<Route> {
     rows.extend(actions());
     rows.extend(reads());
     rows.extend(times());
+    rows.push(chain::route());
     rows
 }
 
@@ -32,6 +34,7 @@ const GONE: &[Code] = &[
 const PUT: &[Code] = &[
     Code::TenantNotFound,
     Code::RevisionMismatch,
+    Code::ScheduleCycle,
     Code::NotSupported,
     Code::QuotaReached,
     Code::QueueNotAllowed,
@@ -41,6 +44,7 @@ const PUT: &[Code] = &[
 const CREATE: &[Code] = &[
     Code::TenantNotFound,
     Code::AlreadyExists,
+    Code::ScheduleCycle,
     Code::NotSupported,
     Code::QuotaReached,
     Code::QueueNotAllowed,

@@ -68,7 +68,7 @@ fn shown(seen: &WorkerSeen) -> wire::Worker {
     let queues = seen.queues.iter().map(ToString::to_string);
     wire::Worker {
         worker_id: seen.worker.to_string(),
-        queues: match seen.queues.is_empty() {
+        queues: match seen.has_claimed && seen.queues.is_empty() {
             true => vec![EVERY_QUEUE.to_owned()],
             false => queues.collect(),
         },

@@ -18,6 +18,10 @@ pub(super) fn merge(schemas: &mut Map<String, Value>) {
     add::<wire::PolicyScope, wire::PolicyScopeAdded>(schemas);
     add::<wire::Token, wire::TokenGrants>(schemas);
     add::<wire::QueueStats, wire::QueueStatsAdded>(schemas);
+    add::<wire::Schedule, wire::ScheduleAdded>(schemas);
+    add::<wire::Execution, wire::ExecutionAdded>(schemas);
+    add::<wire::OccurrenceRecord, wire::OccurrenceRecordAdded>(schemas);
+    add::<wire::Lease, wire::LeaseAdded>(schemas);
     add::<wire::ClaimResult, wire::ClaimResultAdded>(schemas);
     add::<wire::Claim, wire::ReportLogs>(schemas);
     add::<wire::CompleteLeases, wire::ReportLogs>(schemas);

@@ -20,10 +20,23 @@ const ANY: &str = "#/components/schemas/Json";
 /// Fields that some answers leave out. The tests of the API compare every answer that they get with the document.
 pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("Attempt", &["lease_expires_at"]),
+    ("Batch", &["hosts"]),
     (
         "Execution",
-        &["payload", "notify", "view", "key_slots", "prefers"],
+        &[
+            "payload",
+            "notify",
+            "view",
+            "key_slots",
+            "prefers",
+            "batch_id",
+            "host",
+            "each",
+            "follow_up_of",
+        ],
     ),
+    ("Lease", &["parents", "batch_id", "host", "batch"]),
+    ("OccurrenceRecord", &["parent_reason", "parent"]),
     ("Plan", &["outcome"]),
     ("Token", &["collections", "providers"]),
     (
@@ -113,6 +126,7 @@ fn add_warnings(schemas: &mut Map<String, Value>) {
             response to a write, and only if there are any.",
     });
     for name in [
+        "Batch",
         "Brake",
         "Execution",
         "Plan",

@@ -1,11 +1,14 @@
 //! What apply refused, in words that name the fix.
 
 use super::{Code, Error, LimitMet};
-use punctual_base::ids::{ExecutionId, OperationId, Revision};
+use punctual_base::ids::{ExecutionId, OperationId, Revision, ScheduleId};
 use punctual_base::limits;
 use punctual_base::time::Millis;
+use punctual_model::batch::BatchState;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::ExecutionState;
+
+const NO_BATCH: &str = "the batch does not exist; a batch is kept for 14 days after it ends";
 
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
@@ -28,6 +31,9 @@ impl From<Refusal> for Error {
             } => return quota_met(quota, limit, current),
             Refusal::QueueInUse { open } => return queue_in_use(open),
             Refusal::TenantDeleting { operation } => return deleting(operation),
+            Refusal::ScheduleCycle { path } => return cycle(&path),
+            Refusal::BatchClosed { state } => return closed(state),
+            Refusal::BatchNotFound => (Code::BatchNotFound, NO_BATCH),
             Refusal::TenantNotFound => (
                 Code::TenantNotFound,
                 "the tenant does not exist; create it with PUT /v1/tenants/{tenant}",
@@ -78,6 +84,32 @@ impl From<Refusal> for Error {
         };
         Self::new(code, detail)
     }
+}
+
+fn cycle(path: &[ScheduleId]) -> Error {
+    let names: Vec<&str> = path.iter().map(ScheduleId::as_str).collect();
+    let detail = format!(
+        "the schedules would form a cycle, each running after the next: {}; remove one of these from after_schedules",
+        names.join(" -> ")
+    );
+    Error::new(Code::ScheduleCycle, detail)
+}
+
+fn closed(state: BatchState) -> Error {
+    let detail = match state {
+        BatchState::Running => {
+            "the batch is sealed, expired or cancelled; only an unfinished member of a sealed batch can add to it, with its \
+             execution id in added_by; otherwise create a new batch"
+        }
+        BatchState::Open | BatchState::Expired => {
+            "the batch expired before it was sealed; create a new batch with a longer expires_after"
+        }
+        BatchState::Cancelled => "the batch was cancelled; create a new batch",
+        BatchState::Succeeded | BatchState::Failed => {
+            "the batch has already ended; create a new batch"
+        }
+    };
+    Error::new(Code::BatchClosed, detail)
 }
 
 fn leader_changed() -> Error {
@@ -180,12 +212,17 @@ fn calendar_in_use(schedules: u64) -> Error {
 
 fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
     let (code, scope) = match quota {
-        Quota::OpenExecutions | Quota::Operations => (Code::QuotaExceeded, "tenant"),
+        Quota::OpenExecutions | Quota::Operations | Quota::Batches => {
+            (Code::QuotaExceeded, "tenant")
+        }
         Quota::MaxPending => (Code::QuotaExceeded, "queue"),
         Quota::Schedules | Quota::TenantCalendars => (Code::QuotaReached, "tenant"),
         Quota::IndexedLabels => (Code::QuotaReached, "tenant"),
         Quota::Dependents => (Code::QuotaReached, "execution"),
+        Quota::BatchMembers => (Code::QuotaReached, "batch"),
+        Quota::Followers => (Code::QuotaReached, "parent schedule"),
         Quota::Tenants
+        | Quota::FollowedSchedules
         | Quota::Queues
         | Quota::Calendars
         | Quota::Channels
@@ -200,6 +237,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
     let name = quota.as_str();
     let of_cluster = match quota {
         Quota::Queues => limits::QUEUES_MAX.max,
+        Quota::FollowedSchedules => limits::FOLLOWED_SCHEDULES.max,
         Quota::Keys => limits::KEYS.max,
         Quota::Throttles => limits::THROTTLES.max,
         Quota::Brakes => limits::BRAKES.max,

@@ -184,6 +184,15 @@ const EVERY: &[(&str, &str, &str)] = &[
         r#"{"plan_hash":"{plan}"}"#,
     ),
     ("POST", "/v1/drift:fix", r#"{"collection":"c"}"#),
+    (
+        "POST",
+        "/v1/tenants/acme/batches",
+        r#"{"on_end":{"kind":"a"}}"#,
+    ),
+    ("POST", "/v1/tenants/acme/batches/{batch}:retry", ""),
+    ("POST", "/v1/tenants/acme/batches/{batch}:seal", ""),
+    ("POST", "/v1/tenants/acme/batches", "{}"),
+    ("POST", "/v1/tenants/acme/batches/{batch}:cancel", ""),
     ("PUT", "/v1/queues/unused", "{}"),
     ("DELETE", "/v1/queues/unused", ""),
     ("PUT", "/v1/feed", "{}"),
@@ -207,7 +216,7 @@ fn comparable(value: &mut Value) {
                 "revision" | "incarnation" | "upcoming" | "since" | "state_since" | "log_time"
                 | "figures" | "operation" | "sample" | "done" | "left" | "executions"
                 | "waits_for" | "hold_until" | "moves" | "replanning" => false,
-                "execution_id" => !is_minted(value),
+                "execution_id" | "batch_id" => !is_minted(value),
                 name => !name.ends_with("_at") && !name.ends_with("_index"),
             });
             members.values_mut().for_each(comparable);
@@ -245,6 +254,8 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
             && route.id != "testPolicy"
             // It waits for a delivery: see `channels`.
             && route.id != "testChannel"
+            // It needs a worker: see `groups::permissions`.
+            && route.id != "retireHost"
             // These need a provider: see `providers`.
 && !["reportStep", "reportScan", "requestScan", "steerResource", "acceptDrift"].contains(&route.id)
             && !route.pattern.ends_with(":preview")
@@ -255,9 +266,11 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
         .filter(|route| UNCOMPARED.iter().all(|(id, ..)| *id != route.id));
     let mut left: BTreeSet<&str> = dry.map(|route| route.id).collect();
     let mut plan = String::new();
-    let mut operation = String::new();
+    let (mut operation, mut batch) = (String::new(), String::new());
     for (method, target, body) in EVERY {
-        let target = &target.replace("{operation}", &operation);
+        let target = &target
+            .replace("{operation}", &operation)
+            .replace("{batch}", &batch);
         let (target, body) = (
             &target.replace("{plan}", &plan),
             &body.replace("{plan}", &plan),
@@ -285,6 +298,7 @@ async fn a_dry_run_answers_what_the_write_after_it_answers() {
         if let Some(name) = real.body["operation"].as_str() {
             operation = name.to_owned();
         }
+        batch = real.body["batch_id"].as_str().unwrap_or_default().into();
         plan = real.body["plan_hash"].as_str().unwrap_or_default().into();
         comparable(&mut dry.body);
         comparable(&mut real.body);

@@ -283,3 +283,33 @@ async fn parked_work_is_shown_by_the_queue_that_it_is_of() {
         assert_eq!(groups[0]["waiting_for"]["gate"], "key_limit");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_only_renews_after_an_election_serves_only_the_queues_of_its_leases() {
+    let nodes = super::whole::Nodes::two(3340).await;
+    nodes.submit("running").await;
+    let leases = nodes.claim(0, "w", 1, 1_000).await;
+    nodes.cluster.elect(1);
+    nodes.cluster.leader().await;
+    nodes
+        .say("w", "renew", &[super::whole::reference(&leases[0])])
+        .await;
+    for (queue, summary) in [
+        ("q", "the worker that can run it is busy"),
+        ("unserved", "no worker has asked for work"),
+    ] {
+        let job = serde_json::json!({"execution_id": queue, "kind": "a", "queue": queue});
+        nodes
+            .good("POST /v1/tenants/default/executions", &job)
+            .await;
+        let why = nodes.execution(&format!("{queue}:explain")).await;
+        assert!(
+            why["summary"].as_str().unwrap().starts_with(summary),
+            "{why}"
+        );
+    }
+    let workers = nodes
+        .good("GET /v1/workers", &serde_json::Value::Null)
+        .await;
+    assert_eq!(workers["items"][0]["queues"], serde_json::json!([]));
+}

@@ -220,7 +220,7 @@ async fn a_queue_limit_keeps_head_and_tail_around_a_marker() {
 #[tokio::test(start_paused = true)]
 async fn over_the_rate_an_append_takes_a_prefix_and_a_report_keeps_the_end() {
     let job = Job::start().await;
-    let text = "x".repeat(3 * limits::LOG_TENANT_RATE.longest());
+    let text = "x".repeat(12 * limits::LOG_TENANT_RATE.longest());
     let answer = job.append(json!({"offset": 0, "text": text})).await;
     let taken = answer["results"][0]["next_offset"].as_u64().unwrap() as usize;
     assert!(

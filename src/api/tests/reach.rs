@@ -20,6 +20,16 @@ const OTHERS: &[&str] = &[
     "replayDeadLetters",
     "submitExecution",
     "submitExecutions",
+    // See `groups::permissions`.
+    "cancelBatch",
+    "createBatch",
+    "getBatch",
+    "listBatchMembers",
+    "listBatches",
+    "listHosts",
+    "retireHost",
+    "retryBatch",
+    "sealBatch",
     // They list.
     "groupDeadLetters",
     "listDeadLetters",

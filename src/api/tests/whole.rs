@@ -28,6 +28,13 @@ impl Nodes {
     }
 
     pub(super) async fn with_login(seed: u64, login: Login) -> Self {
+        let nodes = Self::without_leader(seed, login);
+        nodes.cluster.elect(0);
+        nodes.cluster.leader().await;
+        nodes
+    }
+
+    pub(super) fn without_leader(seed: u64, login: Login) -> Self {
         let cluster = Cluster::new(seed, 2);
         let wires = [Arc::new(Wire::default()), Arc::new(Wire::default())];
         let mut apis = Vec::new();
@@ -56,8 +63,6 @@ impl Nodes {
         for (wire, other) in wires.iter().zip(apis.iter().rev()) {
             *wire.to.lock() = Some(Arc::new(Forwarded::new(Arc::clone(other))));
         }
-        cluster.elect(0);
-        cluster.leader().await;
         Self { cluster, apis }
     }
 

@@ -52,7 +52,7 @@ pub(super) fn route() -> Route {
     .adds_work()
     .takes::<wire::KeyedBatch>()
     .gives::<wire::KeyedResults>(200, "One result for each item, in request order.")
-    .refuses(&[Code::TenantNotFound])
+    .refuses(&[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed])
 }
 
 async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -105,6 +105,7 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let results = api
         .submit_executions(&call, &tenant, (body.items, &traceparents), &purposes)
         .await?;
+    check_batch_is_open(&results)?;
     let done = results.iter().flatten().flatten();
     let index = done.map(|done| done.index).max();
     let shown = Shown {
@@ -122,6 +123,16 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         Some(index) => reply.at_index(index),
         None => reply,
     })
+}
+
+/// Fails the whole request if its batch rejected every item, so that a caller who checks only the status notices.
+fn check_batch_is_open(results: &[ItemResult]) -> Result<(), Error> {
+    let is_closed =
+        |result: &ItemResult| matches!(result, Err(error) if error.code == Code::BatchClosed);
+    match results.first() {
+        Some(Err(error)) if results.iter().all(is_closed) => Err(error.clone()),
+        _ => Ok(()),
+    }
 }
 
 fn response(
@@ -154,7 +165,7 @@ fn response(
                 };
                 run = Run::starting_at((at, revision), results, &shown.alike, read);
             }
-            item.execution = Some(execution);
+            item.execution = Some(execution.base);
             item.etag = Some(format!("\"{revision}\""));
         }
         Ok(item)

@@ -7,12 +7,13 @@ use super::write::shown_after;
 use crate::Api;
 use crate::actions::unexpected;
 use crate::call::Call;
+use crate::chains::parents_of;
 use crate::convert::operation::{Care, spec};
 use crate::convert::policy::overlap_kind;
 use crate::handlers::operations::began_reply;
 use crate::handlers::{deleted_reply, written_reply};
 use crate::issues::{At, Issues};
-use crate::problem::Error;
+use crate::problem::{Code, Error};
 use crate::reads::schedule_rows;
 use crate::reply::Reply;
 use punctual_base::ids::{ScheduleId, TenantNo};
@@ -28,6 +29,14 @@ use punctual_state::reader::lists::Listing;
 use punctual_state::resident::Resident;
 use punctual_wire as wire;
 use punctual_wire::limits;
+
+/// [`wire::ResumeResult`] with all fields of the schedule.
+#[derive(serde::Serialize)]
+struct Resumed {
+    schedule: wire::FullSchedule,
+    caught_up: u64,
+    skipped: u64,
+}
 
 pub(super) async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let target = (call.tenant()?, call.schedule()?);
@@ -80,7 +89,7 @@ pub(super) async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         return Err(unexpected(&done.outcome));
     };
     let (schedule, revision) = shown_after(&api, &call, (&tenant, &id), &done)?;
-    let answer = wire::ResumeResult {
+    let answer = Resumed {
         schedule,
         caught_up,
         skipped,
@@ -147,6 +156,7 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     let (no, rule) = {
         let reader = api.state(&call);
         let (row, status) = schedule_rows(&reader, &tenant, &id)?;
+        check_has_times(&row)?;
         wanted.selection.queue = reader.queue_name(row.queue).map(ToString::to_string);
         if range.skip_succeeded {
             check_successes_are_kept(&reader, &row, from, now)?;
@@ -159,6 +169,18 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
     let purpose = api.purpose(&call, body.reason)?;
     let done = api.begin_operation(&call, &tenant, (wanted, &found), &purpose);
     began_reply(&api, &call, &done.await?, found)
+}
+
+/// Rejects the backfill of a chained schedule.
+fn check_has_times(row: &Schedule) -> Result<(), Error> {
+    let Some(parent) = parents_of(&row.spec.rule).first() else {
+        return Ok(());
+    };
+    let detail = format!(
+        "the schedule runs after {parent} and has no times of its own; replay or backfill the failed runs of its parents, or \
+         trigger it"
+    );
+    Err(Error::new(Code::InvalidRequest, detail))
 }
 
 /// Rejects a range in which a time may have succeeded although history no longer says so: it would run again.

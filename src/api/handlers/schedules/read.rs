@@ -8,7 +8,7 @@ use crate::actions::schedules::upcoming;
 use crate::call::Call;
 use crate::convert::lease::queue_name_of;
 use crate::convert::rule::{RuleContext, preview_out, rule, warnings};
-use crate::convert::schedule::{created_out, generation_out, ledger_out};
+use crate::convert::schedule::{created_out, definition_out, ledger_out};
 use crate::convert::{schedule_name, tenant as tenant_name};
 use crate::cursor::ListQuery;
 use crate::defaults;
@@ -127,7 +127,7 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             let tenant = owner.id.clone();
             drop(reader);
             let view = api.view_schedule(&call, &tenant, (&row, &status));
-            let shown = view.show(&status, total_open(&status), true);
+            let shown = view.show(&status, total_open(&status), true).base;
             occurrences.extend(shown.status.and_then(|status| status.next).map(|next| {
                 wire::Upcoming {
                     tenant: tenant.to_string(),
@@ -160,7 +160,7 @@ pub(super) async fn days(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     Reply::json(200, &wire::ScheduleDays { days })
 }
 
-fn state_word(state: &ScheduleState) -> &'static str {
+pub(super) fn state_word(state: &ScheduleState) -> &'static str {
     match state {
         ScheduleState::Active => "active",
         ScheduleState::Paused(_) => "paused",
@@ -192,7 +192,8 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let is_over = match compiled.after_end() {
         // The one that is planned follows an end; those after it have no time yet.
         Some(_) => compiled.next(now).is_none(),
-        None => occurrences.len() <= count,
+        // A chained schedule has no times of its own, but it never completes.
+        None => occurrences.len() <= count && row.spec.rule.parents().is_none(),
     };
     let exhausted = is_over || left.is_some_and(|left| left <= most.min(occurrences.len()));
     occurrences.truncate(most);
@@ -255,6 +256,16 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     Reply::json(200, &page.await?)
 }
 
+/// [`wire::Generation`] with all fields of the schedule.
+#[derive(serde::Serialize)]
+struct Generation {
+    generation: u64,
+    current: bool,
+    since: wire::Instant,
+    revision: String,
+    schedule: wire::FullSchedule,
+}
+
 pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
     let (tenant, id) = (call.tenant()?, call.schedule()?);
@@ -268,9 +279,12 @@ pub(super) async fn generations(api: Arc<Api>, call: Call) -> Result<Reply, Erro
         let is_first = query.position.is_none();
         let items = found.items.iter().enumerate().map(|(i, row)| {
             let queue = queue_name_of(&resident, row.queue);
-            wire::Generation {
+            Generation {
+                generation: row.generation,
                 current: is_first && i == 0,
-                ..generation_out(row, &tenant, queue, !query.is_full)
+                since: row.updated_at.into(),
+                revision: row.revision.to_string(),
+                schedule: definition_out(row, &tenant, queue, !query.is_full),
             }
         });
         Ok(wire::Page {
@@ -286,15 +300,16 @@ const OPEN: u8 = b'o';
 /// First byte of a position in the ledger.
 const ENDED: u8 = b'f';
 
-fn open_record(found: &punctual_state::reader::Found) -> Option<wire::OccurrenceRecord> {
+fn open_record(found: &punctual_state::reader::Found) -> Option<wire::FullOccurrence> {
     let row = found.execution();
     let occurrence = row.occurrence.as_ref()?;
     let at = occurrence.nominal_at.unwrap_or(row.created_at);
-    Some(wire::OccurrenceRecord {
+    let record = wire::OccurrenceRecord {
         execution_id: Some(row.id.to_string()),
         state: Some(found.state()),
         ..created_out(row.cause, occurrence.incarnation, at)
-    })
+    };
+    Some(wire::Extended::new(record, Default::default()))
 }
 
 pub(super) async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

@@ -7,6 +7,7 @@ use crate::actions::schedule_batch::Batch;
 use crate::actions::schedule_patch::Patch;
 use crate::actions::schedules::{Body, Put};
 use crate::actions::{Done, Purpose};
+use crate::body::{ScheduleBody, ScheduleItems};
 use crate::call::Call;
 use crate::handlers::{precondition, written_reply};
 use crate::http_jobs::Requests;
@@ -43,13 +44,14 @@ fn put_of(
         of_body,
         drops_pending,
         purpose,
+        together: Some(Arc::default()),
     })
 }
 
 pub(super) async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::Schedule = call.body()?;
-    let expect = call.expect(body.revision.as_deref())?;
-    let of_body = body.revision.is_some() && call.expect(None)? == Expect::Any;
+    let ScheduleBody(body) = call.body()?;
+    let expect = call.expect(body.base.revision.as_deref())?;
+    let of_body = body.base.revision.is_some() && call.expect(None)? == Expect::Any;
     let purpose = api.purpose(&call, None)?;
     let body = Body::Whole(Box::new(body));
     let put = put_of(&call, body, (expect, of_body), purpose)?;
@@ -89,7 +91,7 @@ pub(super) fn shown_after(
     call: &Call,
     (tenant, id): (&TenantId, &ScheduleId),
     done: &Done,
-) -> Result<(wire::Schedule, Revision), Error> {
+) -> Result<(wire::FullSchedule, Revision), Error> {
     let written = match done.outcome {
         Outcome::Schedule {
             generation,
@@ -110,26 +112,26 @@ pub(super) fn shown_after(
                 revision: Some(revision.to_string()),
                 ..wire::Schedule::default()
             };
-            Ok((bare, *revision))
+            Ok((wire::Extended::new(bare, Default::default()), *revision))
         }
         (shown, _) => shown,
     }
 }
 
 pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error> {
-    let body: wire::Schedule = call.body()?;
+    let ScheduleBody(body) = call.body()?;
     let mut issues = Issues::default();
     let root = At::Root;
-    if body.revision.is_some() {
+    if body.base.revision.is_some() {
         let detail = "a new schedule has no revision yet; use PUT to change an existing schedule";
         issues.add(&root.key("revision"), "invalid", detail);
     }
-    if let Some(id) = &body.schedule_id {
+    if let Some(id) = &body.base.schedule_id {
         crate::convert::schedule_name(&mut issues, &root.key("schedule_id"), id);
     }
     issues.finish()?;
     let purpose = api.purpose(&call, None)?;
-    let id = match &body.schedule_id {
+    let id = match &body.base.schedule_id {
         Some(id) => id.clone(),
         // The same key mints the same name, so that a repeat finds the first one.
         None => match purpose.key {
@@ -142,7 +144,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
         },
     };
     call.path.insert("schedule", id);
-    let is_drawn = body.schedule_id.is_none() && purpose.key.is_none();
+    let is_drawn = body.base.schedule_id.is_none() && purpose.key.is_none();
     let body = Body::Whole(Box::new(body));
     let put = put_of(&call, body, (Expect::Absent, false), purpose)?;
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
@@ -150,13 +152,13 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let mut shown = shown_after(&api, &call, (&tenant, &id), &done)?;
     if is_drawn && call.rehearsal.is_some() {
         // The write will draw another.
-        shown.0.schedule_id = None;
+        shown.0.base.schedule_id = None;
     }
     written_reply(&done, &shown)
 }
 
 pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let body: wire::ScheduleBatch = call.body()?;
+    let body: ScheduleItems = call.body()?;
     let mut issues = Issues::default();
     let root = At::Root;
     issues.length(&root.key("items"), body.items.len(), &limits::BATCH_ITEMS);
@@ -166,6 +168,7 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     tenant_no(&api.replica.resident(), &tenant)?;
     api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
     let warnings = api.warnings_about_items(body.items.iter().map(|item| {
+        let item = &item.0.base;
         let name = item.schedule_id.as_deref().unwrap_or_default();
         (tenant.as_str(), name, Requests::of_schedule(item))
     }));
@@ -174,6 +177,7 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         tenant,
         purpose: &purpose,
     };
-    let items = api.put_schedules(&batch, body.items).await?;
+    let items = body.items.into_iter().map(|item| item.0).collect();
+    let items = api.put_schedules(&batch, items).await?;
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.warning_of(&warnings))
 }

@@ -32,6 +32,7 @@ pub(super) const PLACES: &[(&str, &str, &str, &str)] = &[
         r#"{"action":"replay","filter":{}}"#,
         "",
     ),
+    ("CreateBatch", "/v1/tenants/default/batches", "{}", ""),
     ("CreatePlan", "/v1/plans", "{}", ""),
     (
         "ProviderSpec",

@@ -1,0 +1,129 @@
+//! Converts the fields that make a schedule run after other schedules or on every host.
+
+use crate::convert::schedule_name;
+use crate::issues::{At, Issues};
+use punctual_base::ids::ScheduleId;
+use punctual_base::rule::When;
+use punctual_model::execution::Execution;
+use punctual_model::host::{self, EachHost};
+use punctual_model::schedule::ScheduleSpec;
+use punctual_wire::{self as wire, limits};
+
+/// The rule of a chained schedule; `None` if the schedule has no parents.
+pub fn after(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Option<When> {
+    let place = at.key("after_schedules");
+    let Some(names) = &body.added.after_schedules else {
+        if body.added.run_if.is_some() {
+            let detail = "is valid only with after_schedules; name the parent schedules there, or remove run_if";
+            issues.add(&at.key("run_if"), "invalid", detail);
+        }
+        return None;
+    };
+    issues.length(&place, names.len(), &limits::PARENTS);
+    let mut schedules: Vec<ScheduleId> = Vec::with_capacity(names.len());
+    for (i, name) in names.iter().enumerate() {
+        let place = place.index(i);
+        if schedules.iter().any(|earlier| earlier.as_str() == name) {
+            let detail = format!("{name} is listed twice; remove one");
+            issues.add(&place, "duplicate", detail);
+        }
+        schedules.extend(schedule_name(issues, &place, name));
+    }
+    reject_times(issues, &at.key("rule"), &body.base.rule);
+    Some(When::After {
+        schedules,
+        run_if: body.added.run_if.unwrap_or_default(),
+    })
+}
+
+/// Rejects the rule fields of a chained schedule. Empty values pass, because responses show them.
+fn reject_times(issues: &mut Issues, at: &At<'_>, rule: &wire::Rule) {
+    let has_items = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
+    let given = [
+        ("at", rule.at.is_some()),
+        ("cron", rule.cron.is_some()),
+        ("every", rule.every.is_some()),
+        ("anchor", rule.anchor.is_some()),
+        ("after_end", rule.after_end.is_some()),
+        ("rrule", rule.rrule.is_some()),
+        ("iso8601", rule.iso8601.is_some()),
+        ("time_zone", rule.time_zone.is_some()),
+        ("start_at", rule.start_at.is_some()),
+        ("end_at", rule.end_at.is_some()),
+        ("max_occurrences", rule.max_occurrences.is_some()),
+        ("jitter", rule.jitter.is_some_and(|jitter| jitter.0.0 > 0)),
+        ("calendars", has_items(&rule.calendars)),
+        ("exclude_dates", has_items(&rule.exclude_dates)),
+        ("roll", rule.roll.is_some()),
+    ];
+    for (name, _) in given.iter().filter(|(_, is_given)| *is_given) {
+        let detail = "cannot be combined with after_schedules, because the schedule takes its times from its parents; remove \
+            one of them (in a patch, set it to null)";
+        issues.add(&at.key(name), "contradiction", detail);
+    }
+}
+
+/// The settings of a schedule that runs on every host; `None` for other schedules.
+pub fn each(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Option<EachHost> {
+    let added = &body.added;
+    let mut limit = |name: &str, value: Option<u32>, bound: &limits::Bound| {
+        let place = at.key(name);
+        let value = issues.count(&place, value?, bound);
+        if added.each.is_none() {
+            let detail =
+                format!("is valid only with \"each\": \"host\"; add that, or remove {name}");
+            issues.add(&place, "invalid", detail);
+        }
+        Some(value)
+    };
+    let settings = EachHost {
+        max_parallel: limit("max_parallel", added.max_parallel, &limits::HOSTS_AT_ONCE),
+        max_failures: limit("max_failures", added.max_failures, &limits::HOST_FAILURES),
+    };
+    let label = added.each.as_deref()?;
+    if label != host::LABEL {
+        let detail = format!(
+            "{label:?} is not supported; use \"host\", and start each worker with the label host=NAME"
+        );
+        issues.add(&at.key("each"), "invalid", detail);
+    }
+    let requires = body.base.requires.as_ref();
+    if requires.is_some_and(|labels| labels.contains_key(host::LABEL)) {
+        let detail = "cannot be combined with each, which sets it for every host; select hosts by another label, such as role";
+        issues.add(
+            &at.key("requires").key(host::LABEL),
+            "contradiction",
+            detail,
+        );
+    }
+    Some(settings)
+}
+
+/// The added fields of a schedule.
+#[must_use]
+pub fn schedule_added(spec: &ScheduleSpec) -> wire::ScheduleAdded {
+    let mut added = wire::ScheduleAdded::default();
+    if let Some((parents, run_if)) = spec.rule.parents() {
+        added.after_schedules = Some(parents.iter().map(ToString::to_string).collect());
+        added.run_if = Some(run_if);
+    }
+    if let Some(each) = spec.each {
+        added.each = Some(host::LABEL.to_owned());
+        added.max_parallel = each.max_parallel;
+        added.max_failures = each.max_failures;
+    }
+    added
+}
+
+/// The added fields of an execution.
+#[must_use]
+pub fn execution_added(row: &Execution) -> wire::ExecutionAdded {
+    let mut added = wire::ExecutionAdded::default();
+    if let Some(links) = &row.links {
+        added.batch_id = links.member.as_ref().map(|m| m.batch.to_string());
+        added.host = row.host().map(str::to_owned);
+        added.each = links.each.map(|_| host::LABEL.to_owned());
+        added.follow_up_of = links.after_batch.as_ref().map(ToString::to_string);
+    }
+    added
+}

@@ -1,0 +1,89 @@
+//! Runs on every host, and the list of hosts.
+
+use serde_json::{Value, json};
+
+use super::{Site, text};
+use crate::testing::each;
+
+fn web(host: &str) -> Value {
+    json!({"host": host, "role": "web"})
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_host_is_missed_then_retried_alone_and_can_be_retired() {
+    let site = Site::new(3330).await;
+    for labels in [
+        web("web-1"),
+        web("web-2"),
+        json!({"host": "db-1", "role": "db"}),
+    ] {
+        site.claim(labels).await;
+    }
+    site.settle().await;
+    let hosts = site.items("hosts").await;
+    assert_eq!(each(&hosts, "host"), ["db-1", "web-1", "web-2"]);
+    assert_eq!(
+        (&hosts[1]["labels"], &hosts[1]["queues"]),
+        (&web("web-1"), &json!(["*"]))
+    );
+    let schedule = json!({"rule": {"cron": "0 0 1 1 *"}, "each": "host", "requires": {"role": "web"}, "timeouts": {"start": "20s"}});
+    site.put("rotate", schedule).await;
+    site.put(
+        "summary",
+        json!({"after_schedules": ["rotate"], "run_if": "ended"}),
+    )
+    .await;
+    let run = site.post("schedules/rotate:trigger", json!({})).await["execution_id"].clone();
+    let run = text(&run);
+
+    let leases = site.claim(web("web-1")).await;
+    assert_eq!(
+        (each(&leases, "host"), each(&leases, "batch_id")),
+        (vec!["web-1"], vec![run])
+    );
+    site.complete(&leases[0], Value::Null).await;
+    let shown = site.0.execution(run).await;
+    assert_eq!(
+        (text(&shown["each"]), text(&shown["waiting_for"])),
+        ("host", "its hosts")
+    );
+    let why = site.get(&format!("executions/{run}:explain")).await;
+    assert!(
+        text(&why["summary"]).starts_with("1 of 2 hosts have not finished"),
+        "{why}"
+    );
+    let early = site
+        .ask("POST", &format!("batches/{run}:retry"), Value::Null)
+        .await;
+    assert_eq!(early.must(409).code(), "not_final");
+
+    site.0.cluster.pass(21_000).await;
+    let grid = site.items("batches?schedule=rotate&view=full").await;
+    assert_eq!(
+        each(grid[0]["hosts"].as_array().unwrap(), "state"),
+        ["succeeded", "missed"]
+    );
+    assert_eq!(
+        (&grid[0]["counts"]["missed"], &grid[0]["counts"]["failed"]),
+        (&json!(1), &json!(0))
+    );
+    let summary = site.only("summary").await;
+    assert_eq!(summary["parents"][0]["result"]["missed"], 1);
+    site.complete(&summary, Value::Null).await;
+
+    let again = site
+        .post(&format!("batches/{run}:retry"), Value::Null)
+        .await;
+    let members = site
+        .items(&format!("batches/{}/members", text(&again["batch_id"])))
+        .await;
+    assert_eq!(each(&members, "state"), ["succeeded", "open"]);
+
+    site.ask("DELETE", "hosts/web-2", Value::Null)
+        .await
+        .must(204);
+    assert_eq!(each(&site.items("hosts").await, "host"), ["db-1", "web-1"]);
+    let twice = site.ask("DELETE", "hosts/web-2", Value::Null).await;
+    assert_eq!(twice.must(404).code(), "host_not_found");
+    site.0.cluster.check();
+}
