@@ -128,7 +128,7 @@ impl Checker {
             r#"{"rule":{"cron":"@daily"}}"#,
         )?;
         let mut plain = spec_out(&plain.spec, plain.queue.to_string(), false);
-        (plain.kind, plain.rule.cron) = (None, None);
+        (plain.base.kind, plain.base.rule.cron) = (None, None);
         checker.defaults = value(&plain)?;
         Ok(checker)
     }
@@ -316,11 +316,11 @@ impl Checker {
         let defined = self.definition(name, text)?;
         let mut shown = spec_out(&defined.spec, defined.queue.to_string(), false);
         let (_, id) = schedule_id(name)?;
-        shown.kind = shown
-            .kind
-            .filter(|kind| kind != id.as_str() && shown.http.is_none());
+        let base = &mut shown.base;
+        base.kind
+            .take_if(|kind| kind == id.as_str() || base.http.is_some());
         // Its default is the time of the write.
-        shown.rule.anchor = shown.rule.anchor.filter(|_| has_anchor);
+        base.rule.anchor = base.rule.anchor.filter(|_| has_anchor);
         let mut short = value(&shown)?;
         strip(&mut short, &self.defaults);
         // Some defaults depend on other fields.
@@ -352,7 +352,7 @@ impl Checker {
         let found = definition(
             &mut issues,
             &At::Root,
-            body::read(spec.as_bytes())?,
+            body::read::<body::ScheduleBody>(spec.as_bytes())?.0,
             (&tenant, &id),
             context,
         );

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::manifest::{Checker, check_name, note_below, wrong};
-use super::{foreign, grants, inherited, native, person, quota, repairs, retrying, rollout, shown};
+use super::{
+    chains, foreign, grants, inherited, native, person, quota, repairs, retrying, rollout, shown,
+};
 use crate::Api;
 use crate::access::Rights;
 use crate::actions::{Purpose, ROUNDS, unexpected};
@@ -118,11 +120,13 @@ impl Asked {
         }
         let mut planned = plan(&self.request, &present).map_err(shown::refused)?;
         grants::check_changes(rights, &planned.changes)?;
+        chains::order(&self.request, &mut planned.changes);
         let mut review = foreign::Review::default();
         for change in &mut planned.changes {
             change.is_repair &= checker.level >= 3;
             review
                 .check(reader, change)
+                .and_then(|()| chains::check(reader, &self.request, change))
                 .map_err(|error| self.blame(&change.name, error))?;
         }
         match quota::exceeded(reader, &planned.changes)? {

@@ -44,6 +44,12 @@ pub fn json_schema() -> Value {
             "then": {"properties": {"spec": reference(name)}},
         }));
     }
+    // A chained schedule has no rule.
+    if let Some(Value::Object(schedule)) = all.get_mut("Schedule") {
+        schedule.remove("required");
+        let choices = json!([{"required": ["rule"]}, {"required": ["after_schedules"]}]);
+        schedule.insert("anyOf".to_owned(), choices);
+    }
     if let Some(manifest) = all.get_mut("Manifest") {
         manifest["allOf"] = by_kind.into();
         manifest["properties"]["kind"] = json!({"description": "The kind of object that the manifest describes.", "enum": ResourceKind::ALL});

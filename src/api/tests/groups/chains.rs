@@ -159,7 +159,7 @@ async fn every_response_keeps_the_added_fields_and_can_be_written_back() {
     let timed = json!({"after_schedules": null, "run_if": null, "rule": {"every": "1h"}});
     let timed = site.ask("PATCH", "schedules/b", timed).await.must(200).body;
     assert!(timed.get("after_schedules").is_none() && timed["status"]["next"].is_object());
-    let chained = json!({"after_schedules": ["a"], "rule": {"every": null, "anchor": null}});
+    let chained = json!({"after_schedules": ["a"], "rule": null});
     let chained = site
         .ask("PATCH", "schedules/b", chained)
         .await
