@@ -98,15 +98,15 @@ fn cycle(path: &[ScheduleId]) -> Error {
 fn closed(state: BatchState) -> Error {
     let detail = match state {
         BatchState::Running => {
-            "the batch is sealed, expired or cancelled; only an unfinished member of a sealed batch can add to it, with its \
-             execution id in added_by; otherwise create a new batch"
+            "the batch is sealed; create a new batch, or submit from one of its unfinished members, with that member's id in \
+             added_by"
         }
         BatchState::Open | BatchState::Expired => {
             "the batch expired before it was sealed; create a new batch with a longer expires_after"
         }
         BatchState::Cancelled => "the batch was cancelled; create a new batch",
         BatchState::Succeeded | BatchState::Failed => {
-            "the batch has already ended; create a new batch"
+            "the batch has already ended; create a new batch, or run its failed members again with `punctual batch retry`"
         }
     };
     Error::new(Code::BatchClosed, detail)
