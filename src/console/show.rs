@@ -167,7 +167,7 @@ impl Mark {
             "open" | "unfinished" => ("run", '●'),
             "awaiting_parents" => ("off", '○'),
             "missed" => ("late", '!'),
-            "not_run" => ("off", '–'),
+            "not_run" | "no_run_recorded" => ("off", '–'),
             "drifted" => ("late", '≠'),
             "unknown" => ("bad", '?'),
             "leader" | "running" | "applying" | "pending" => ("run", '▶'),

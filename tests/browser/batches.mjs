@@ -36,7 +36,7 @@ export async function chainsAndBatches({ base, headers, punctual, visitor, says,
   const { execution_id: run } = await billing('POST', 'schedules/rotate-logs:trigger');
   await work('web-1', 'complete');
   await work('web-2', 'fail');
-  await reloadUntil(chain, 'a parent did not succeed');
+  await reloadUntil(chain, '</b> skipped');
   await page.getByLabel('Run', { exact: true }).selectOption(run);
   await press(page, 'Show');
   assert.deepEqual(await page.locator('.chain .state').allInnerTexts(), ['✕ failed', '– skipped']);

@@ -92,7 +92,7 @@ fn a_chain_is_created_with_the_form_and_drawn_for_a_chosen_run() {
     let child = work(&teams, &worker, "a", "complete");
     team.submits(trigger, &[]);
     let second = work(&teams, &worker, "a", "fail");
-    team.waits_for(page, "a parent did not succeed: extract");
+    team.waits_for(page, "</b> skipped</span></span>");
     let [first_link, second_link, child_link] =
         [&first, &second, &child].map(|id| format!("/executions/{id}\""));
     team.shows(page, &[&second_link], &[&first_link]);

@@ -29,6 +29,10 @@ impl Doing<'_> {
             Then::TestResult if made.delivered => None,
             Then::TestResult => return place("executions", made.execution_id).unwrap_or_default(),
             Then::Execution => place("executions", made.execution_id),
+            // A retried run on every host is a new execution, whose batch does not exist until it starts.
+            Then::Batch if made.batch_id.as_deref() != self.visitor.param("batch") => {
+                place("executions", made.batch_id)
+            }
             Then::Batch => place("batches", made.batch_id),
             Then::Schedule => place("schedules", made.schedule_id),
             Then::Operation => made

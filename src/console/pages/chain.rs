@@ -17,8 +17,9 @@ const WIDTH: usize = 216;
 const HEIGHT: usize = 96;
 const COLUMN_GAP: usize = 48;
 const ROW_GAP: usize = 16;
-/// Runs to choose from.
+/// Runs to choose from. The API finds a manual run only among a schedule's last ten runs.
 const RUNS: &str = "30";
+const MANUAL_RUNS: usize = 10;
 
 pub(super) struct Drawing {
     /// The schedules by depth.
@@ -62,7 +63,9 @@ impl Drawing {
             .unwrap_or_default()
             .items
             .iter()
-            .filter_map(run_of)
+            .enumerate()
+            .filter(|(place, it)| it.nominal_at.is_some() || *place < MANUAL_RUNS)
+            .filter_map(|(_, it)| run_of(it))
             .collect();
         let shown = match (chain.nominal_at, chain.started_by) {
             (Some(at), _) => Some(timed_run(at)),
