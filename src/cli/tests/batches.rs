@@ -80,7 +80,7 @@ fn rejected_and_malformed_lines_are_named() {
         json!([{"kind": "k"}, {"kind": "own"}])
     );
 
-    let (code, _, err) = add("http://127.0.0.1:1", "--lines", "{}\n[1]\n");
+    let (code, _, err) = add(&server.url, "--lines", "{}\n[1]\n");
     assert!(code == 2 && err.contains(", line 2: "), "{err}");
 }
 
