@@ -7,6 +7,7 @@ mod dead_letters;
 mod failover;
 mod fairness;
 mod firing;
+mod groups;
 mod lines;
 mod operations;
 
@@ -74,6 +75,7 @@ fn submission(queue: &QueueId, due_at: Timestamp, template: JobTemplate) -> Enve
         fingerprint: 7,
         replay_of: None,
         after: None,
+        batch: None,
     };
     envelope(Command::Execution(ExecutionCommand::Submit(Box::new(
         submit,

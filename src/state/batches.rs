@@ -314,3 +314,6 @@ impl Apply for SteerBatch {
         outcome(Written::Updated)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -43,6 +43,10 @@ fn followed<'e>(context: &Context<'_>, execution: &'e Execution) -> Option<&'e S
 /// The links of a replay. A manually triggered run has no nominal time, so its replay must name it to continue the chain.
 pub(crate) fn links_of_replay(context: &Context<'_>, original: &Execution) -> Option<Box<Links>> {
     let mut links = original.links.clone();
+    // A claim looks for the `after` of a replay's original only if the replay has links, so other replays cost no reads.
+    if original.cause == Cause::Dependency && context.state.cluster.level() >= 3 {
+        links.get_or_insert_default();
+    }
     if followed(context, original).is_some()
         && let ChainRun::Manual(root) = ChainRun::of(original)
     {
@@ -201,3 +205,6 @@ pub(crate) fn remove(context: &mut Context<'_>, mut join: Join) {
     context.rearm((join.tenant, DueKind::Join, &name), &mut join.due_key, None);
     context.delete(Family::Live, keys::join(join.tenant, &name));
 }
+
+#[cfg(test)]
+mod tests;

@@ -205,7 +205,7 @@ fn remove_next(
         .try_apply(context)?;
     } else if let Some(key) = key {
         *context.key_mut(no, &key) = KeyState::default();
-    } else if !remove_group(context, no)? {
+    } else if !remove_group(context, no, cursor)? {
         return remove_history(context, no, cursor);
     }
     Ok(true)
@@ -236,12 +236,25 @@ fn next_live<T: Stored>(
 }
 
 /// Removes a member, batch, join or host, if there is one.
-fn remove_group(context: &mut Context<'_>, tenant: TenantNo) -> Result<bool, Fault> {
-    for tag in [keys::BATCH, keys::HOST, keys::JOIN] {
-        let all = KeyRange::prefix(&keys::of_tenant(tag, tenant));
-        let Some((key, bytes)) = first_row(&context.txn, Family::Live, &all)? else {
+fn remove_group(
+    context: &mut Context<'_>,
+    tenant: TenantNo,
+    cursor: &mut Vec<u8>,
+) -> Result<bool, Fault> {
+    const TAGS: [u8; 3] = [keys::BATCH, keys::HOST, keys::JOIN];
+    let from = match cursor.first() {
+        Some(tag) if TAGS.contains(tag) => cursor.clone(),
+        // The cursor has reached history, which comes last.
+        Some(tag) if !tag.is_ascii_alphabetic() => return Ok(false),
+        _ => Vec::new(),
+    };
+    for tag in TAGS {
+        let mut range = KeyRange::prefix(&keys::of_tenant(tag, tenant));
+        range.from = range.from.max(from.clone());
+        let Some((key, bytes)) = first_row(&context.txn, Family::Live, &range)? else {
             continue;
         };
+        cursor.clone_from(&key);
         match tag {
             keys::BATCH => batches::remove(context, value::decode(&bytes)?, 1)?,
             keys::JOIN => chains::remove(context, value::decode(&bytes)?),

@@ -33,11 +33,13 @@ use punctual_store::{
 
 mod admin;
 mod check;
+mod groups;
 mod measure;
 mod schedules;
 
 pub(crate) use admin::{a_pause, queue_id, tenant_id};
 pub(crate) use check::is_sound;
+pub(crate) use groups::{a_batch, a_follower, a_host};
 pub(crate) use schedules::{a_put, create, minute, plan, skip};
 
 /// Log time of a new [`World`].

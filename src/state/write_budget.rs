@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use crate::testkit::{
-    LEASE, START, TENANT, World, a_put, complete, create, fail, minute, plan, release, renew, skip,
-    submission, submit_command,
+    LEASE, START, TENANT, World, a_batch, a_follower, a_put, complete, create, fail, minute, plan,
+    release, renew, skip, submission, submit_command,
 };
 use punctual_base::ids::{ExecutionId, Kind, QueueId, ScheduleId, TenantId};
 use punctual_base::time::Millis;
@@ -62,6 +62,19 @@ fn dependencies(measured: &mut Measured) {
     let lease = world.grant("w", &first).lease;
     world.report("w", &lease, complete());
     measured.note("complete, a dependent starts", &world);
+}
+
+fn groups(measured: &mut Measured) {
+    let mut world = World::with_groups();
+    let batch = world.create_batch(a_batch(&[]));
+    let member = world.add_members(&batch, 1).remove(0);
+    measured.note("submit, to a batch", &world);
+    world.succeed(&member);
+    measured.note("complete, of a batch", &world);
+    world.put_seen(a_put("a"));
+    world.put_seen(a_follower("b", &["a"], RunIf::Succeeded));
+    world.tick("a", 1);
+    measured.note("fire, with a follower", &world);
 }
 
 fn submissions(measured: &mut Measured) {
@@ -357,6 +370,7 @@ fn every_command_writes_what_storage_md_says() {
     overlaps(&mut measured);
     notices(&mut measured);
     dependencies(&mut measured);
+    groups(&mut measured);
     let measured: BTreeMap<String, usize> = measured
         .0
         .into_iter()

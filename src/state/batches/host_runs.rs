@@ -272,3 +272,6 @@ pub(super) fn retry(context: &mut Context<'_>, batch: &JobBatch) -> Verdict {
     context.audit(tenant, "batch.retry", target)?;
     Ok(submitted(Written::Created, tenant, again))
 }
+
+#[cfg(test)]
+mod tests;

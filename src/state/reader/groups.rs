@@ -71,8 +71,7 @@ impl Reader<'_> {
         hosts::known(self.store, tenant, self.now())
     }
 
-    /// The results of the parents of a chained run, or of the executions in `after`. Reads nothing for other executions,
-    /// except for replays.
+    /// The results of the parents of a chained run, or of the executions in `after`. Reads nothing for other executions.
     pub fn parent_results(&self, execution: &Execution) -> Result<Vec<ParentResult>, Fault> {
         let chained = execution.links.iter().flat_map(|links| &links.parents);
         let mut parents: Vec<_> = chained
@@ -108,7 +107,8 @@ impl Reader<'_> {
                 .filter(|_| row.cause == Cause::Dependency);
             awaited.map(|awaited| awaited.after.executions.clone())
         };
-        let (mut found, mut original) = (after(execution), execution.replay_of.clone());
+        let mut found = after(execution);
+        let mut original = execution.links.as_ref().and(execution.replay_of.clone());
         for _ in 0..REPLAYS_FOLLOWED {
             let Some(id) = original.take() else { break };
             if let Some(earlier) = self.execution(execution.tenant, &id)? {

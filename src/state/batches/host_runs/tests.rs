@@ -1,0 +1,255 @@
+//! The set of hosts, and runs on every host.
+
+use crate::testkit::{LEASE, TENANT, World, a_follower, a_host, a_put, queue_id};
+use punctual_base::ids::{ExecutionId, Kind};
+use punctual_base::limits::HOSTS;
+use punctual_base::time::Millis;
+use punctual_model::after::RunIf;
+use punctual_model::batch::{BatchAction, BatchState};
+use punctual_model::command::Expect;
+use punctual_model::command::executions::CancelMode;
+use punctual_model::command::outcome::{Outcome, Refusal};
+use punctual_model::execution::ExecutionState;
+use punctual_model::host::{
+    EachHost, FORGET_AFTER, HostWorker, NoteHosts, RetireHost, START_WITHIN,
+};
+use punctual_model::notice::{NoticeEvent, Notify};
+use punctual_model::queue::QueueSpec;
+
+fn note(world: &mut World, workers: Vec<HostWorker>) -> Outcome {
+    world.one(
+        NoteHosts {
+            tenant: None,
+            workers,
+        }
+        .into(),
+    )
+}
+
+/// The hosts `a`, `b` and `c`, and a schedule `s` that runs on each and notifies of failures.
+fn fleet(each: EachHost) -> World {
+    let mut world = World::with_groups();
+    note(&mut world, ["a", "b", "c"].map(a_host).into());
+    let mut put = a_put("s");
+    put.spec.each = Some(each);
+    put.spec.template.payload = vec![b'1'; 2_000];
+    put.spec.template.notify = Some(Notify {
+        on: [NoticeEvent::Failed].into(),
+        not_succeeded_within: None,
+        at_most_every: Millis::ZERO,
+        queue: queue_id("alerts"),
+        kind: Kind::new("alert").expect("a kind"),
+        requires: [].into(),
+        before: Vec::new(),
+        after: Vec::new(),
+        running_longer_than: None,
+        channels: [].into(),
+    });
+    world.put_seen(put);
+    world
+}
+
+fn start(world: &mut World, minute: u64) -> ExecutionId {
+    let run = world.tick("s", minute);
+    world.settle();
+    run
+}
+
+/// The hosts that have an open execution.
+fn running(world: &World) -> Vec<String> {
+    let open = world.all_open();
+    open.iter()
+        .filter_map(|row| row.host().map(str::to_owned))
+        .collect()
+}
+
+fn on(world: &World, host: &str) -> ExecutionId {
+    let found = world
+        .all_open()
+        .into_iter()
+        .find(|row| row.host() == Some(host));
+    found.expect("an open execution").id
+}
+
+fn succeed_on(world: &mut World, hosts: &[&str]) {
+    for host in hosts {
+        world.succeed(&on(world, host));
+        world.settle();
+    }
+}
+
+#[test]
+fn a_run_includes_each_matching_host_once_and_is_followed_once() {
+    let mut world = fleet(EachHost::default());
+    world.put_seen(a_follower("after", &["s"], RunIf::Ended));
+    let elsewhere = HostWorker {
+        queues: [queue_id("other")].into(),
+        ..a_host("d")
+    };
+    note(&mut world, vec![elsewhere]);
+    let workers = vec![a_host("a"), a_host("*"), a_host("x,y")];
+    world.one(
+        NoteHosts {
+            tenant: Some(TENANT),
+            workers,
+        }
+        .into(),
+    );
+    let run = start(&mut world, 1);
+    note(&mut world, vec![a_host("late")]);
+    assert_eq!(running(&world), ["a", "b", "c"]);
+    let member = world.must_open(&on(&world, "b"));
+    assert_eq!(member.template.requires["host"], "b");
+    assert_eq!(
+        world
+            .read(|reader| reader.payload(&member))
+            .expect("reads")
+            .len(),
+        2_000
+    );
+    succeed_on(&mut world, &["a", "b", "c"]);
+    assert_eq!(
+        world.must_have_ended(&run).execution.state,
+        ExecutionState::Succeeded
+    );
+    assert_eq!(world.status("s").succeeded, 1);
+    assert_eq!(world.status("after").open.len(), 1);
+    start(&mut world, 2);
+    assert_eq!(running(&world), ["a", "b", "c", "late"]);
+}
+
+#[test]
+fn absent_hosts_are_missed_and_named_in_one_notification() {
+    let mut world = fleet(EachHost::default());
+    let run = start(&mut world, 1);
+    succeed_on(&mut world, &["a"]);
+    // The host `b` never claims, and `c` dies during its attempt.
+    let lease = world.grant("w", &on(&world, "c")).lease;
+    world.advance(LEASE);
+    world.expire(&lease);
+    for _ in 0..2 {
+        world.advance(START_WITHIN);
+        world.settle();
+    }
+    assert_eq!(world.batch(&run).counts.expired, 2);
+    assert_eq!(
+        world.must_have_ended(&run).execution.state,
+        ExecutionState::Expired
+    );
+    let notifications = world.all_open();
+    assert_eq!(notifications.len(), 1);
+    let text = String::from_utf8_lossy(&notifications[0].template.payload);
+    assert!(
+        text.contains("did not succeed: 1 of 3 hosts succeeded; missed: b, c"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_run_stops_after_its_failures_and_a_retry_leaves_out_hosts_that_succeeded() {
+    let mut world = fleet(EachHost {
+        max_parallel: Some(1),
+        max_failures: Some(1),
+    });
+    let run = start(&mut world, 1);
+    assert_eq!(running(&world), ["a"]);
+    succeed_on(&mut world, &["a"]);
+    let failed = on(&world, "b");
+    world.dead_letter(&failed);
+    world.settle();
+    assert_eq!(
+        (running(&world).len(), world.batch(&run).counts.cancelled),
+        (0, 1)
+    );
+    assert_eq!(world.status("s").dead_lettered, 1);
+    let state = BatchState::Failed;
+    assert_eq!(
+        world.try_replay(&failed, false),
+        Outcome::Refused(Refusal::BatchClosed { state })
+    );
+    world.steer_batch(&run, BatchAction::Retry);
+    world.settle();
+    assert_eq!(running(&world), ["b"]);
+    succeed_on(&mut world, &["b", "c"]);
+    assert_eq!(world.status("s").succeeded, 1);
+}
+
+#[test]
+fn cancelling_a_run_or_its_batch_cancels_both() {
+    let mut world = fleet(EachHost {
+        max_parallel: Some(2),
+        max_failures: None,
+    });
+    let first = start(&mut world, 1);
+    world.cancel(&first, CancelMode::Request);
+    let second = start(&mut world, 2);
+    world.steer_batch(&second, BatchAction::Cancel(CancelMode::Request));
+    world.settle();
+    for run in [first, second] {
+        assert_eq!(world.batch(&run).counts.cancelled, 3);
+        assert_eq!(
+            world.must_have_ended(&run).execution.state,
+            ExecutionState::Cancelled
+        );
+    }
+    assert_eq!(world.all_open(), []);
+}
+
+#[test]
+fn a_run_that_fills_its_queue_still_reaches_every_host() {
+    let mut world = fleet(EachHost::default());
+    let spec = QueueSpec {
+        max_pending: Some(1),
+        ..QueueSpec::default()
+    };
+    world.put_queue(queue_id("default"), spec, Expect::Any);
+    let run = start(&mut world, 1);
+    assert_eq!(running(&world), ["a"]);
+    succeed_on(&mut world, &["a", "b", "c"]);
+    assert_eq!(world.batch(&run).state(), BatchState::Succeeded);
+}
+
+#[test]
+fn retired_and_forgotten_hosts_are_left_out_and_a_run_without_hosts_fails() {
+    let mut world = fleet(EachHost::default());
+    world.one(
+        RetireHost {
+            tenant: None,
+            name: "b".to_owned(),
+        }
+        .into(),
+    );
+    let first = start(&mut world, 1);
+    assert_eq!(running(&world), ["a", "c"]);
+    world.cancel(&first, CancelMode::Now);
+    world.advance(FORGET_AFTER);
+    let run = start(&mut world, 2);
+    assert_eq!(world.batch(&run).state(), BatchState::Failed);
+    assert_eq!(
+        world.must_have_ended(&run).execution.state,
+        ExecutionState::Expired
+    );
+}
+
+#[test]
+fn new_hosts_beyond_the_limit_take_the_place_of_forgotten_ones() {
+    let mut world = World::with_groups();
+    note(
+        &mut world,
+        (0..HOSTS.max).map(|n| a_host(&n.to_string())).collect(),
+    );
+    let workers = vec![a_host("new"), a_host("7")];
+    assert_eq!(
+        note(&mut world, workers.clone()),
+        Outcome::Processed { done: 1 }
+    );
+    world.advance(FORGET_AFTER);
+    assert_eq!(note(&mut world, workers), Outcome::Processed { done: 2 });
+    assert_eq!(
+        world
+            .read(|reader| reader.hosts(None))
+            .expect("reads")
+            .len(),
+        2
+    );
+}
