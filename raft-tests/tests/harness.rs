@@ -149,6 +149,17 @@ fn reads_that_deliver_in_a_later_office_strand_no_work() {
     bears(Ill::LateReads);
 }
 
+#[test]
+fn chains_batches_and_hosts_keep_their_invariants() {
+    let report = run_seed(Seed(1), &Overrides::default(), &|seed, options| {
+        Kind::Groups.make(seed, options)
+    });
+    assert_eq!(report.violations, [""; 0]);
+    for name in ["chained_runs", "follow_ups", "hosts_run", "hosts_missed"] {
+        assert!(report.counters.get(name) > 0, "no {name}");
+    }
+}
+
 /// For the table of `scripts/canaries`.
 #[test]
 #[ignore = "prints the first run that the planted bug in PUNCTUAL_CANARY breaks"]
@@ -168,6 +179,14 @@ fn first_seed_that_fails() {
                 .map(|ill| format!(", {}", ill.get_name()))
                 .unwrap_or_default();
             return println!("found by {seed}{ill}");
+        }
+    }
+    for seed in 0..10 {
+        let report = run_seed(Seed(seed), &Overrides::default(), &|seed, options| {
+            Kind::Groups.make(seed, options)
+        });
+        if !report.violations.is_empty() {
+            return println!("found by {seed}, groups");
         }
     }
 }

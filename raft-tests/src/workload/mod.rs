@@ -20,6 +20,8 @@ pub enum Kind {
     Chronicle,
     /// The whole scheduler: state machine, leader, schedules, workers.
     Scheduler,
+    /// The whole scheduler with chained schedules, batches and runs on every host.
+    Groups,
 }
 
 impl Kind {
@@ -29,6 +31,7 @@ impl Kind {
         match self {
             Self::Chronicle => "chronicle",
             Self::Scheduler => "scheduler",
+            Self::Groups => "groups",
         }
     }
 
@@ -38,6 +41,7 @@ impl Kind {
         match self {
             Self::Chronicle => Arc::new(chronicle::ChronicleWorkload::default()),
             Self::Scheduler => Arc::new(scheduler::SchedulerWorkload::default()),
+            Self::Groups => Arc::new(scheduler::SchedulerWorkload::with_groups()),
         }
     }
 
@@ -71,6 +75,19 @@ impl Kind {
                 "cancels",
                 "hang_ups",
                 "leases_given_back",
+            ],
+            Self::Groups => &[
+                "faults",
+                "snapshot_installs",
+                "chained_runs",
+                "replays",
+                "follow_ups",
+                "batches_succeeded",
+                "batches_failed",
+                "batches_cancelled",
+                "batches_expired",
+                "hosts_run",
+                "hosts_missed",
             ],
         }
     }

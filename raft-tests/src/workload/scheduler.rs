@@ -10,8 +10,11 @@
 //! 5. Every node's whole state is sound (`store verify`) and equal to the others'; so are its digests on the way.
 //! 6. Nothing comes early or late by the true time, and nothing is written that a node cannot read (`truth`).
 //! 7. What is ready is not passed over while workers ask (`stranded`).
+//!
+//! The `groups` workload has other clients, and the invariants of `groups` in place of 1, 4 and 7.
 
 mod clients;
+mod groups;
 mod stranded;
 mod truth;
 mod witness;
@@ -68,6 +71,7 @@ struct Shared {
     /// The first digest of each place.
     digests: Mutex<BTreeMap<(u64, Scope), u64>>,
     promises: Promises,
+    batches: Mutex<groups::Acknowledged>,
     /// The node whose store was changed behind its back; 0: none.
     rotten: AtomicU64,
 }
@@ -75,6 +79,8 @@ struct Shared {
 #[derive(Clone, Default)]
 pub struct SchedulerWorkload {
     shared: Arc<Shared>,
+    /// Its clients use chains, batches and runs on every host.
+    has_groups: bool,
 }
 
 impl Workload for SchedulerWorkload {
@@ -112,7 +118,7 @@ impl Workload for SchedulerWorkload {
     }
 
     fn bears_ills(&self) -> bool {
-        true
+        !self.has_groups
     }
 
     fn cluster_id(&self, node: u64) -> u64 {
@@ -170,7 +176,10 @@ impl Workload for SchedulerWorkload {
     }
 
     fn clients(&self, world: World) -> BoxFuture<'static, ()> {
-        Box::pin(clients::run(self.clone(), world))
+        match self.has_groups {
+            true => Box::pin(clients::groups::run(self.clone(), world)),
+            false => Box::pin(clients::run(self.clone(), world)),
+        }
     }
 
     fn check(&self, world: World) -> BoxFuture<'static, Vec<String>> {
@@ -204,6 +213,12 @@ impl Workload for SchedulerWorkload {
             }
         }
         match world.leader().and_then(|id| self.member(id)) {
+            Some(member) if self.has_groups => {
+                wrong.extend(self.shared.promises.broken(&member.replica));
+                let batches = self.shared.batches.lock();
+                let found = groups::check(&member.replica, &batches, world.counters());
+                wrong.extend(found.unwrap_or_else(|fault| vec![fault.to_string()]));
+            }
             Some(member) => {
                 wrong.extend(self.shared.promises.broken(&member.replica));
                 wrong.extend(uncounted(&member.replica, &self.shared.promises));
@@ -216,6 +231,15 @@ impl Workload for SchedulerWorkload {
 }
 
 impl SchedulerWorkload {
+    /// The `groups` workload.
+    #[must_use]
+    pub fn with_groups() -> Self {
+        Self {
+            has_groups: true,
+            ..Self::default()
+        }
+    }
+
     fn member(&self, node: u64) -> Option<Member> {
         self.shared.members.lock().get(&node).cloned()
     }

@@ -2,6 +2,8 @@
 //!
 //! Callers: [`super::SchedulerWorkload`]. Every call has a deadline, since the node that answers may be gone.
 
+pub(super) mod groups;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
@@ -180,7 +182,7 @@ impl Client {
                 Some(EDITED) => (CHAINED.to_owned(), When::AfterEnd(CHAIN_DELAY)),
                 Some(n) => (format!("edited-{n}"), grid(Millis(1_500 + 500 * n))),
             };
-            if self.put(&id, rule).await {
+            if self.put(&id, spec(rule)).await {
                 left.remove(&n);
             }
             self.pause(10..50).await;
@@ -188,7 +190,7 @@ impl Client {
     }
 
     /// Puts a schedule as the API's action would.
-    async fn put(&mut self, id: &str, rule: When) -> bool {
+    async fn put(&mut self, id: &str, spec: ScheduleSpec) -> bool {
         let Some((leader, replica)) = self.leads() else {
             return false;
         };
@@ -202,7 +204,6 @@ impl Client {
         let Ok(before) = replica.read().schedule(TenantNo::DEFAULT, &schedule) else {
             return false;
         };
-        let spec = spec(rule);
         let Ok(rule) = Compiled::new(&spec.rule, &ZoneData::bundled(), &format!("default/{id}"))
         else {
             return false;
@@ -311,7 +312,7 @@ impl Client {
             match self.rng.random_range(0..3) {
                 0 => {
                     let every = Millis(self.rng.random_range(1_000..4_000));
-                    self.put(&id, grid(every)).await;
+                    self.put(&id, spec(grid(every))).await;
                 }
                 1 => {
                     self.hold(&id).await;
@@ -367,6 +368,7 @@ impl Client {
             fingerprint: 1,
             replay_of: None,
             after: None,
+            batch: None,
         };
         envelope(Command::Execution(ExecutionCommand::Submit(Box::new(
             submit,
