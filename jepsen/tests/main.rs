@@ -7,6 +7,7 @@ mod consistency;
 mod disks;
 mod elsewhere;
 mod feed;
+mod groups;
 mod kill_all;
 mod logs;
 mod lost_disks;

@@ -110,7 +110,12 @@ impl History {
             rows.push((key.to_vec(), bytes.to_vec()));
             ControlFlow::Continue(())
         };
-        view.scan(Family::History, &everything, Direction::Forward, &mut collect)?;
+        view.scan(
+            Family::History,
+            &everything,
+            Direction::Forward,
+            &mut collect,
+        )?;
         let mut history = Self::default();
         // STORAGE.md has the layout: class, bucket, tenant, tag, and for the ledger the schedule's id and a zero.
         for (key, bytes) in rows {
@@ -209,7 +214,14 @@ impl History {
             }
             for job in own {
                 let is_missed = job.state == ExecutionState::Expired;
-                counters.add(if is_missed { "hosts_missed" } else { "hosts_run" }, 1);
+                counters.add(
+                    if is_missed {
+                        "hosts_missed"
+                    } else {
+                        "hosts_run"
+                    },
+                    1,
+                );
                 let is_elsewhere = job.attempts.iter().any(|a| a.worker.as_str() != host.name);
                 if is_elsewhere || (host.name == DEAD_HOST && !is_missed) {
                     wrong.push(format!("{} did not run {job:?}", host.name));

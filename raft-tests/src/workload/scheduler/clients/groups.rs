@@ -107,7 +107,10 @@ fn is_settled(replica: &Replica) -> bool {
         let joins = replica.read().joins(TenantNo::DEFAULT, &id, 1_000);
         // A join that is kept for a replay is due in weeks. Any other is due within an hour.
         let soon = replica.read().now().plus(Millis::days(1));
-        joins.is_ok_and(|all| all.iter().all(|j| j.due_key.is_some_and(|key| key.at > soon)))
+        joins.is_ok_and(|all| {
+            all.iter()
+                .all(|j| j.due_key.is_some_and(|key| key.at > soon))
+        })
     };
     usage.is_none_or(|usage| usage.open + usage.batches == 0)
         && CHAIN.iter().all(|(id, ..)| is_decided(id))
