@@ -8,7 +8,10 @@
 mod admin;
 mod almanac;
 mod attempts;
+mod batches;
 mod brakes;
+mod cancellation;
+mod chains;
 mod channels;
 mod control;
 mod dead_letters;
@@ -18,6 +21,7 @@ mod executions;
 mod firing;
 mod generate;
 mod golden;
+mod hosts;
 mod label_index;
 mod leases;
 mod logs;
@@ -46,6 +50,7 @@ use punctual_base::time::Timestamp;
 use punctual_model::access::Token;
 use punctual_model::almanac::{Calendar, Zones};
 use punctual_model::brake::{Brake, BrakeScope};
+use punctual_model::chain::Join;
 use punctual_model::channel::{Channel, Subscriber};
 use punctual_model::cluster::ClusterState;
 use punctual_model::command::admin::{AdminCommand, PauseScope};
@@ -59,6 +64,7 @@ use punctual_model::command::{Actor, Batch, Command, Envelope, Expect};
 use punctual_model::due::{DueKey, Level};
 use punctual_model::execution::{Execution, FinalExecution};
 use punctual_model::history::{AuditRecord, LedgerRow};
+use punctual_model::host::Host;
 use punctual_model::lease::Lease;
 use punctual_model::operation::Operation;
 use punctual_model::policy::{PauseInfo, RateLimit};
@@ -158,6 +164,10 @@ struct Model {
     zones: Zones,
     open: Named<Open>,
     chosen: Named<Chosen>,
+    batches: Named<batches::Group>,
+    joins: Named<Join>,
+    /// Hosts that serve all tenants are under tenant 0.
+    hosts: Named<Host>,
     control: control::Control,
     history: BTreeMap<Vec<u8>, Record>,
     trails: trails::Trails,
@@ -215,6 +225,9 @@ impl Model {
             zones: Zones::default(),
             open: Named::new(),
             chosen: Named::new(),
+            batches: Named::new(),
+            joins: Named::new(),
+            hosts: Named::new(),
             control: control::Control::default(),
             history: BTreeMap::new(),
             trails: trails::Trails::default(),
@@ -325,6 +338,8 @@ impl Model {
                 ExecutionCommand::ProcessDue(c) => Ok(self.process_due(c)),
                 ExecutionCommand::Replay(c) => self.replay(c),
                 ExecutionCommand::Reschedule(c) => self.reschedule(c),
+                ExecutionCommand::CreateBatch(c) => self.create_batch(c),
+                ExecutionCommand::SteerBatch(c) => self.steer_batch(c),
             },
             Command::Lease(command) => match command {
                 LeaseCommand::Grant(c) => Ok(self.grant(c)),
@@ -362,6 +377,13 @@ impl Model {
             Command::Execution(ExecutionCommand::Delete(c)) => &c.tenant,
             Command::Execution(ExecutionCommand::Replay(c)) => &c.tenant,
             Command::Execution(ExecutionCommand::Reschedule(c)) => &c.tenant,
+            Command::Execution(ExecutionCommand::CreateBatch(c)) => &c.tenant,
+            Command::Execution(ExecutionCommand::SteerBatch(c)) => &c.tenant,
+            Command::Admin(AdminCommand::RetireHost(c)) => match &c.tenant {
+                Some(tenant) => tenant,
+                None => return 0,
+            },
+            Command::Admin(AdminCommand::NoteHosts(c)) => return c.tenant.map_or(0, |no| no.0),
             Command::Operation(OperationCommand::Create(c)) => &c.tenant,
             Command::Operation(OperationCommand::Steer(c)) => {
                 return self

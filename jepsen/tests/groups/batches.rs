@@ -25,9 +25,12 @@ fn size() -> u64 {
 /// Adds members until all are accepted. They have their own ids, so a repeated request adds none twice.
 async fn add(api: &Api, batch: &str, ids: &[String], by: Option<&str>) {
     let item = |id| json!({"execution_id": id, "kind": "part"});
-    let body = json!({"items": ids.iter().map(item).collect::<Vec<_>>(), "added_by": by});
+    let body = json!({"items": ids.iter().map(item).collect::<Vec<_>>()});
+    let id = batch.rsplit('/').next().expect("an id");
+    let by = by.map(|by| format!("&added_by={by}")).unwrap_or_default();
+    let path = format!("{EXECUTIONS}:batch?batch={id}{by}");
     let accepted = || async {
-        let response = post(api, &format!("{batch}:add"), &body).await;
+        let response = post(api, &path, &body).await;
         let items = response["items"].as_array().expect("items");
         assert_eq!(items.len(), ids.len());
         let status = |item: &Value| item["result"]["status"].as_u64().expect("a status");

@@ -53,6 +53,8 @@ impl Model {
             AdminCommand::MaintainDeadLetters(c) => Ok(self.maintain_dead_letters(c)),
             AdminCommand::PutIndexedLabels(c) => self.put_indexed_labels(c),
             AdminCommand::AdvanceLabelIndex(c) => Ok(self.advance_label_index(c)),
+            AdminCommand::NoteHosts(c) => self.note_hosts(c),
+            AdminCommand::RetireHost(c) => self.retire_host(c),
             AdminCommand::PutKey(c) => self.put_key(c),
             AdminCommand::PromoteParked(c) => Ok(self.promote_parked(c)),
             AdminCommand::PutThrottle(c) => self.put_throttle(c),

@@ -69,7 +69,9 @@ impl Model {
         result: (Vec<u8>, bool),
     ) {
         let (done, place) = self.conclude(name, state, reason, result);
-        self.tell_schedule(&done, place);
+        if done.execution.host().is_none() {
+            self.tell_schedule(&done, place);
+        }
     }
 
     /// Moves it into history; answers its row, and where that is.
@@ -131,6 +133,9 @@ impl Model {
         self.history
             .insert(key, Record::Final(Box::new(done.clone())));
         self.tell_dependents(&done.execution);
+        self.leave_batch(&done.execution);
+        self.stop_hosts(&done.execution);
+        self.report_end(&done.execution);
         (done, (class, bucket))
     }
 
@@ -242,7 +247,7 @@ impl Model {
             return;
         }
         let failures = planned.status.failures_in_row;
-        let is_over = planned.status.next.is_none() && planned.status.open.is_empty();
+        let is_over = planned.is_over();
         let may_pause = state == ExecutionState::DeadLettered || is_over;
         if may_pause
             && planned

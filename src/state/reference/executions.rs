@@ -1,18 +1,16 @@
-//! Executions outside a lease: creation, lines, due times, cancellation.
+//! Executions outside a lease: creation, lines, due times.
 
 use super::{Answer, Chosen, Model, Open, timer};
 use punctual_base::ids::{ExecutionId, Kind, QueueNo, TenantNo};
 use punctual_base::time::Timestamp;
 use punctual_model::after::{After, Awaited, Otherwise, RunIf, Verdict};
+use punctual_model::batch::Links;
 use punctual_model::brake::BrakeScope;
-use punctual_model::command::executions::{
-    CancelExecution, CancelMode, DeleteExecution, OnConflict, ProcessDue, SubmitExecution,
-};
-use punctual_model::command::outcome::{CancelDid, Outcome, Quota, Refusal, Written};
+use punctual_model::command::executions::{OnConflict, ProcessDue, SubmitExecution};
+use punctual_model::command::outcome::{Outcome, Quota, Refusal, Written};
 use punctual_model::due::DueKind;
 use punctual_model::execution::{
-    AttemptOutcome, CancelRequest, Cause, Execution, ExecutionState, FinalReason, OccurrenceRef,
-    StoredPayload,
+    Cause, Execution, ExecutionState, FinalReason, OccurrenceRef, StoredPayload,
 };
 use punctual_model::policy::{RetryPolicy, Timeouts};
 use punctual_model::schedule::JobTemplate;
@@ -42,6 +40,7 @@ pub(super) struct New {
     pub(super) replay_of: Option<ExecutionId>,
     pub(super) buffered: bool,
     pub(super) awaited: Option<Box<Awaited>>,
+    pub(super) links: Option<Box<Links>>,
 }
 
 impl Default for New {
@@ -72,6 +71,7 @@ impl Default for New {
             replay_of: None,
             buffered: false,
             awaited: None,
+            links: None,
         }
     }
 }
@@ -94,6 +94,10 @@ impl Model {
 
     pub(super) fn create(&mut self, new: New) -> Result<ExecutionId, Refusal> {
         self.room(new.tenant, Some(new.queue), None)?;
+        Ok(self.insert(new))
+    }
+
+    pub(super) fn insert(&mut self, new: New) -> ExecutionId {
         let minted = new.id.is_none();
         let id = match new.id {
             Some(id) => id,
@@ -136,6 +140,7 @@ impl Model {
             dependents: Vec::new(),
             spared: 0,
             delivery_id: None,
+            links: new.links,
         };
         row.delivery_id = self.delivery_id(&row);
         self.note(self.operation, |tally| tally.made += 1);
@@ -156,14 +161,16 @@ impl Model {
         }
         self.event("execution.created", &name);
         self.enter_dependent(&row);
+        self.enter_batch(&row);
+        self.report_start(&row);
         self.put_in_place(&mut row);
         let lease = None;
         self.open.insert(name, Open { row, lease, body });
-        Ok(id)
+        id
     }
 
     /// Where one that was never leased waits.
-    pub(super) fn put_in_place(&self, row: &mut Execution) {
+    pub(super) fn put_in_place(&mut self, row: &mut Execution) {
         let start = row.template.timeouts.start;
         if row.verdict() != Verdict::Met {
             row.due_key = (row.verdict() == Verdict::Unmet).then(|| timer(self.now, self.now));
@@ -244,6 +251,10 @@ impl Model {
             Held::Answers(id) => return answer(Written::Existing, id),
             Held::Passes(leaving, behind) => (leaving, behind.or(command.after.clone())),
         };
+        let links = command.batch.as_ref();
+        let links = links
+            .map(|add| self.admit_member(tenant, add))
+            .transpose()?;
         self.may_put_into(&command.tenant, &command.queue)?;
         self.room(tenant, self.queue(&command.queue), leaving.as_ref())?;
         let mut awaited = self.awaited(tenant, after)?;
@@ -277,6 +288,7 @@ impl Model {
             replay_of: command.replay_of.clone(),
             buffered: false,
             awaited,
+            links,
         })?;
         let made = self.open.get_mut(&(tenant, id.to_string())).expect("made");
         made.row.due_offset = command.due_offset;
@@ -333,7 +345,10 @@ impl Model {
     // ---- lines and due times ----------------------------------------------------------------------------------
 
     /// Makes it ready, in its line or parked at its key.
-    pub(super) fn offer(&self, row: &mut Execution, line_at: Timestamp) {
+    pub(super) fn offer(&mut self, row: &mut Execution, line_at: Timestamp) {
+        if row.is_host_run() {
+            return self.begin_host_run(row);
+        }
         row.state = ExecutionState::Ready;
         row.state_since = self.now;
         row.next_attempt_at = None;
@@ -345,7 +360,11 @@ impl Model {
                 .timeouts
                 .start
                 .map(|start| row.due_at.plus(start)),
-            Some(_) => total_deadline(row),
+            Some(_) => {
+                let start = row.template.timeouts.start.filter(|_| row.host().is_some());
+                let missed_at = start.map(|start| self.now.plus(start));
+                missed_at.into_iter().chain(total_deadline(row)).min()
+            }
         };
         row.due_key = deadline.map(|at| timer(self.now, at));
     }
@@ -415,6 +434,10 @@ impl Model {
                 done += u32::from(self.look_at_alarm(entry));
                 continue;
             }
+            if matches!(entry.kind, DueKind::Batch | DueKind::Join) {
+                done += u32::from(self.step_group(entry));
+                continue;
+            }
             let name = (entry.tenant.0, entry.id.clone());
             let Some(open) = self.open.get(&name).cloned() else {
                 continue;
@@ -454,7 +477,7 @@ impl Model {
                     }
                 }
                 (ExecutionState::Ready, DueKind::StartDeadline) => {
-                    if open.row.started_at.is_none() {
+                    if open.row.started_at.is_none() || (open.row.host().is_some() && !is_over) {
                         self.finish(&name, ExecutionState::Expired, FinalReason::StartTimeout);
                     } else {
                         self.finish(
@@ -469,101 +492,5 @@ impl Model {
             done += 1;
         }
         Outcome::Processed { done }
-    }
-
-    // ---- cancellation, deletion -------------------------------------------------------------------------------
-
-    pub(super) fn cancel(&mut self, command: &CancelExecution) -> Answer {
-        let tenant = self.tenant(&command.tenant)?;
-        let name = (tenant, command.id.to_string());
-        let Some(open) = self.open.get(&name).cloned() else {
-            let (_, done) = self.find_final(&name).ok_or(Refusal::ExecutionNotFound)?;
-            let state = done.execution.state;
-            return Ok(Outcome::Cancelled(CancelDid::AlreadyFinal(state)));
-        };
-        super::demand(command.expect, Some(open.row.revision))?;
-        let did = match (open.lease.is_some(), command.mode) {
-            (false, _) => {
-                self.cancel_waiting(&name);
-                CancelDid::Cancelled
-            }
-            (true, CancelMode::Request) => {
-                if open.row.cancel.is_some() {
-                    return Ok(Outcome::Cancelled(CancelDid::Requested));
-                }
-                self.request_cancel(&name);
-                let open = self.open.get_mut(&name).expect("there");
-                open.lease.as_mut().expect("leased").cancel_requested = true;
-                CancelDid::Requested
-            }
-            (true, CancelMode::Now) => {
-                self.request_cancel(&name);
-                self.end_lease(
-                    &name,
-                    super::leases::Ending::plain(AttemptOutcome::Cancelled, 0),
-                );
-                CancelDid::Cancelled
-            }
-        };
-        self.audit(
-            tenant,
-            "execution.cancel",
-            self.execution_name(tenant, &command.id),
-        );
-        Ok(Outcome::Cancelled(did))
-    }
-
-    fn request_cancel(&mut self, name: &Name) {
-        let request = CancelRequest {
-            at: self.now,
-            by: self.caller.actor.as_str().to_owned(),
-            reason: self.caller.reason.clone(),
-        };
-        let revision = self.revision();
-        let row = &mut self.open.get_mut(name).expect("open").row;
-        row.revision = revision;
-        if row.cancel.is_none() {
-            row.cancel = Some(request);
-        }
-    }
-
-    fn cancel_waiting(&mut self, name: &Name) {
-        self.request_cancel(name);
-        self.finish(
-            name,
-            ExecutionState::Cancelled,
-            FinalReason::CancelRequested,
-        );
-    }
-
-    pub(super) fn delete_execution(&mut self, command: &DeleteExecution) -> Answer {
-        let tenant = self.tenant(&command.tenant)?;
-        let name = (tenant, command.id.to_string());
-        if self.open.contains_key(&name) {
-            return Err(Refusal::NotFinal);
-        }
-        let (key, done) = self.find_final(&name).ok_or(Refusal::ExecutionNotFound)?;
-        let state = done.execution.state;
-        if command.dead_only && state != ExecutionState::DeadLettered {
-            return Err(Refusal::NotDeadLettered { state });
-        }
-        self.erase(&key);
-        if done.execution.chosen_id {
-            self.chosen.remove(&name);
-        }
-        let verb = if command.dead_only {
-            "discard"
-        } else {
-            "delete"
-        };
-        self.audit(
-            tenant,
-            &format!("execution.{verb}"),
-            self.execution_name(tenant, &command.id),
-        );
-        Ok(Outcome::Written {
-            written: Written::Deleted,
-            revision: self.revision(),
-        })
     }
 }

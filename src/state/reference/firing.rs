@@ -5,6 +5,7 @@ use super::schedules::goes_forward;
 use super::{Answer, DAYS_30, Model, Planned, Record, class_bucket, history_key, since_start};
 use punctual_base::ids::ExecutionId;
 use punctual_base::time::Timestamp;
+use punctual_model::batch::Links;
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::command::schedules::{FireOccurrences, Plan, Seen, Step, TriggerSchedule};
 use punctual_model::execution::{Cause, OccurrenceRef};
@@ -12,7 +13,7 @@ use punctual_model::history::LedgerRow;
 use punctual_model::schedule::{LastSkip, ScheduleState, SkipReason, SkipRecord};
 
 impl Planned {
-    fn occurrence(&self, nominal_at: Option<Timestamp>) -> OccurrenceRef {
+    pub(super) fn occurrence(&self, nominal_at: Option<Timestamp>) -> OccurrenceRef {
         OccurrenceRef {
             schedule: self.row.id.clone(),
             incarnation: self.row.incarnation,
@@ -123,6 +124,7 @@ impl Model {
             reason,
             blocker,
             local: None,
+            parent: None,
         };
         if planned
             .status
@@ -148,6 +150,7 @@ impl Model {
             template: planned.row.spec.template.clone(),
             due_at,
             buffered,
+            links: Links::of_schedule(&planned.row.spec),
             ..New::default()
         };
         let id = self
@@ -198,6 +201,7 @@ impl Model {
         };
         self.history.insert(key.clone(), Record::Ledger(row));
         planned.status.last_skip = Some(LastSkip { key, record: whole });
+        self.report_skip(&planned.row, record);
         self.tell_of_skip(planned, record);
     }
 
@@ -229,6 +233,7 @@ impl Model {
             due_at: self.now,
             traceparent: command.traceparent.clone(),
             buffered,
+            links: Links::of_schedule(&planned.row.spec),
             ..New::default()
         };
         let execution = self.create(new)?;

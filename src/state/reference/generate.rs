@@ -19,6 +19,7 @@ pub(super) mod channels;
 mod clocks;
 pub(super) mod control;
 pub(super) mod dead_letters;
+pub(super) mod groups;
 pub(super) mod label_index;
 pub(super) mod limits;
 pub(super) mod logs;

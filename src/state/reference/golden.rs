@@ -21,7 +21,9 @@ use crate::replica::Replica;
 use crate::testkit::rows;
 use punctual_model::access::Token;
 use punctual_model::almanac::{Calendar, CalendarUse, Zones};
+use punctual_model::batch::{FollowUps, JobBatch, Member};
 use punctual_model::brake::Brake;
+use punctual_model::chain::{Followers, Join};
 use punctual_model::channel::Channel;
 use punctual_model::cluster::AppliedRow;
 use punctual_model::cluster::ClusterState;
@@ -33,6 +35,7 @@ use punctual_model::feed::{FeedRow, FeedState};
 use punctual_model::history::{
     AuditLink, AuditRecord, ChainPoint, ChosenId, DeadGroup, DeletedTenant, LedgerRow, UniqueHolder,
 };
+use punctual_model::host::Host;
 use punctual_model::lease::Lease;
 use punctual_model::log::{LogChunk, LogExpiry};
 use punctual_model::operation::Operation;
@@ -108,7 +111,7 @@ fn print(line: &Line) -> String {
 macro_rules! with_stored {
     ($kind:expr, $row:ident => $do:expr) => {
         with_stored!(@ $kind, $row => $do, AppliedRow ClusterState Tenant TenantUsage Queue LineCounts KeyState Calendar CalendarUse Zones
-            Throttle
+            Throttle JobBatch Member FollowUps Followers Join Host
             FeedState FeedRow LogChunk LogExpiry ChainPoint AuditLink DeletedTenant
             ControlState ResourceSpec ChangePlan PlanPart ProviderInstance Reconciliation ExternalName CallsInFlight
             Schedule ScheduleStatus Execution Lease LineValue FinalExecution LedgerRow AuditRecord IdempotencyRecord
@@ -205,11 +208,14 @@ impl Collected {
 
 /// Seeds of histories with plans, which have a generator of their own.
 const WITH_PLANS: std::ops::Range<u64> = 1_000..1_020;
+/// The same for chains, batches and hosts.
+const WITH_GROUPS: std::ops::Range<u64> = 2_000..2_010;
 
 fn next_batch(seed: u64, model: &Model, dice: &mut Dice) -> Batch {
-    match WITH_PLANS.contains(&seed) {
-        true => generate::control::batch(model, dice),
-        false => generate::batch(model, dice),
+    match seed {
+        _ if WITH_PLANS.contains(&seed) => generate::control::batch(model, dice),
+        _ if WITH_GROUPS.contains(&seed) => generate::groups::batch(model, dice),
+        _ => generate::batch(model, dice),
     }
 }
 
@@ -270,7 +276,7 @@ fn golden_files_are_written() {
             collected.lines.entry(line.kind).or_default().push(line);
         }
     }
-    for seed in (0..100).chain(WITH_PLANS) {
+    for seed in (0..100).chain(WITH_PLANS).chain(WITH_GROUPS) {
         let (mut model, mut dice) = (Model::new(), Dice::new(seed));
         let store = Arc::new(MemStore::new());
         let replica = Replica::open(Arc::clone(&store) as Arc<dyn StateStore>).expect("opens");
@@ -386,7 +392,7 @@ fn a_meaning_may_grow_and_not_change() {
 #[test]
 fn histories_hold_every_command() {
     let mut seen = BTreeSet::new();
-    for seed in (0..60).chain(WITH_PLANS) {
+    for seed in (0..60).chain(WITH_PLANS).chain(WITH_GROUPS) {
         let (mut model, mut dice) = (Model::new(), Dice::new(seed));
         for index in 1..=40 {
             let batch = next_batch(seed, &model, &mut dice);

@@ -2,6 +2,8 @@
 //!
 //! Keys are read here from their bytes as `STORAGE.md` lays them out, not with the functions that write them.
 
+mod groups;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
@@ -56,6 +58,7 @@ pub(super) struct Observed {
     leases: Named<Lease>,
     bodies: Named<Vec<u8>>,
     logs: Logs,
+    groups: groups::Groups,
     lines: BTreeMap<Place, Option<LineValue>>,
     due: BTreeSet<DueEntry>,
     chosen: Named<Chosen>,
@@ -87,6 +90,7 @@ impl Observed {
             differ_in("calendars", &self.calendars, &other.calendars),
             differ("zone data", &self.zones, &other.zones),
             differ_in("executions", &self.executions, &other.executions),
+            self.groups.difference(&other.groups),
             differ_in("leases", &self.leases, &other.leases),
             differ_in("bodies", &self.bodies, &other.bodies),
             differ_in("log chunks", &self.logs.chunks, &other.logs.chunks),
@@ -144,6 +148,7 @@ pub(super) fn of_model(model: &Model) -> Observed {
         throttles: model.throttles.values().cloned().collect(),
         chosen: model.chosen.clone(),
         logs: model.logs.clone(),
+        groups: groups::Groups::of_model(model),
         control: model.control.rows(),
         history: model.history.clone(),
         answers: model.answers.clone(),
@@ -178,6 +183,11 @@ pub(super) fn of_model(model: &Model) -> Observed {
                 .into_iter()
                 .map(|open| open.row.id.to_string());
             seen.unique.insert((name.0, key.clone()), ids.collect());
+        }
+    }
+    for (name, group) in &model.batches {
+        if group.row.ended_at.is_none() {
+            seen.usage.entry(name.0).or_default().batches += 1;
         }
     }
     see_groups(&mut seen);
@@ -233,7 +243,8 @@ pub(super) fn due_of_model(model: &Model) -> Vec<DueEntry> {
     });
     let named = model.schedules.iter();
     let alarms = named.filter_map(|(name, planned)| alarm_entry(name, planned));
-    schedules.chain(executions).chain(alarms).collect()
+    let all = schedules.chain(executions).chain(alarms);
+    all.chain(groups::due(model)).collect()
 }
 
 fn see_open(seen: &mut Observed, name: &(u32, String), open: &Open) {
@@ -296,6 +307,7 @@ pub(super) fn of_store(view: &dyn View) -> Observed {
         brakes: state.brakes.clone(),
         channels: state.channels.clone(),
         logs: Logs::of_store(view),
+        groups: groups::Groups::of_store(view),
         tenants: state
             .tenants
             .iter()
@@ -431,7 +443,7 @@ fn see_live(seen: &mut Observed, view: &dyn View) {
                 assert_eq!(row.id, ScheduleId::new(&name.1).expect("a name"));
                 seen.schedules.insert(name, (row, status));
             }
-            b's' | b'I' => {}
+            b's' | b'I' | b'B' | b'b' | b'F' | b'W' | b'H' => {}
             b'G' => {
                 let (name, numbers) = key.split_at(key.len() - 16);
                 let (tenant, id) = named(&name[..name.len() - 1]);

@@ -4,6 +4,7 @@ use super::executions::New;
 use super::{Answer, Caller, Model};
 use punctual_base::ids::{OperationId, TenantNo};
 use punctual_base::time::Millis;
+use punctual_model::batch::Links;
 use punctual_model::command::operations::{
     BackfillOccurrence, CreateOperation, OperationCommand, OperationItem, Steer, SteerOperation,
     StepOperation, UpdateSchedule,
@@ -291,6 +292,7 @@ impl Model {
                 nominal_at: Some(command.nominal_at),
             }),
             cause: Cause::Backfill,
+            links: Links::of_schedule(&row.spec),
             template,
             due_at: self.now,
             ..New::default()

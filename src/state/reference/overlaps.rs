@@ -101,7 +101,8 @@ impl Model {
         planned.forget(id);
         let nominal_at = row.occurrence.as_ref().and_then(|o| o.nominal_at);
         let by_rule = [Cause::Due, Cause::CatchUp].contains(&row.cause);
-        if let Some(at) = nominal_at.filter(|_| by_rule && row.attempts.is_empty()) {
+        let is_new = row.attempts.is_empty() && !(row.is_host_run() && row.started_at.is_some());
+        if let Some(at) = nominal_at.filter(|_| by_rule && is_new) {
             let running = planned.running().first().cloned();
             let record = SkipRecord {
                 from: at,
@@ -111,6 +112,7 @@ impl Model {
                 reason: SkipReason::Overlap,
                 blocker: running.or_else(|| planned.status.open.last().cloned()),
                 local: None,
+                parent: None,
             };
             planned.status.created_count -= 1;
             planned.status.last_skip = None;

@@ -2,7 +2,8 @@
 
 use super::executions::{Name, New};
 use super::{Answer, Model, Record, demand, timer};
-use punctual_base::ids::{QueueId, TenantNo};
+use punctual_base::ids::{ExecutionId, QueueId, TenantNo};
+use punctual_model::chain::ChainRun;
 use punctual_model::command::executions::{ReplayExecution, RescheduleExecution};
 use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Cause, Execution, ExecutionState};
@@ -42,7 +43,21 @@ impl Model {
         if let (Some(replay), false) = (done.replayed_as, command.force) {
             return answer(Written::Existing, replay);
         }
-        let queue = self.may_run_again(&dead)?;
+        let id = self.run_again(command, &key, &dead)?;
+        let target = self.execution_name(tenant, &command.id);
+        self.audit(tenant, "execution.replay", target);
+        answer(Written::Created, id)
+    }
+
+    /// Creates the replay of `dead`, whose history row has `key`.
+    pub(super) fn run_again(
+        &mut self,
+        command: &ReplayExecution,
+        key: &[u8],
+        dead: &Execution,
+    ) -> Result<ExecutionId, Refusal> {
+        let tenant = dead.tenant.0;
+        let queue = self.may_run_again(dead)?;
         self.may_put_into(&command.tenant, &queue)?;
         self.room(tenant, self.queue(&queue), None)?;
         let mut template = dead.template.clone();
@@ -51,11 +66,18 @@ impl Model {
         }
         let awaited = match command.force {
             true => None,
-            false => self.awaited_again(&dead)?,
+            false => self.awaited_again(dead)?,
         };
+        let mut links = dead.links.clone();
+        if let (Some(run), ChainRun::Manual(root)) = (dead.run_of(), ChainRun::of(dead))
+            && !self.children(tenant, &run.schedule).is_empty()
+        {
+            links.get_or_insert_default().started_by = Some(root);
+        }
         let new = New {
             tenant,
             awaited,
+            links,
             queue: self.queue_for(&queue, Some(tenant)),
             occurrence: dead.occurrence.clone(),
             cause: Cause::Replay,
@@ -67,7 +89,7 @@ impl Model {
             ..New::default()
         };
         let id = self.create(new)?;
-        if let Some(schedule) = self.schedule_of(&dead) {
+        if let Some(schedule) = self.schedule_of(dead) {
             let planned = self.schedules.get_mut(&schedule).expect("there");
             planned.status.open.push(id.clone());
             if let ScheduleState::Completed { .. } = planned.status.state {
@@ -75,18 +97,16 @@ impl Model {
                 planned.status.due_key = None;
             }
         }
-        let Some(Record::Final(done)) = self.history.get_mut(&key) else {
-            panic!("{name:?} is final");
+        let Some(Record::Final(done)) = self.history.get_mut(key) else {
+            panic!("{} is final", dead.id);
         };
         done.replayed_as = Some(id.clone());
-        let target = self.execution_name(tenant, &command.id);
-        self.audit(tenant, "execution.replay", target);
-        answer(Written::Created, id)
+        Ok(id)
     }
 
     /// The schedule that made it, unless that is gone.
     fn schedule_of(&self, row: &Execution) -> Option<Name> {
-        let occurrence = row.occurrence.as_ref()?;
+        let occurrence = row.run_of()?;
         let name = (row.tenant.0, occurrence.schedule.to_string());
         let planned = self.schedules.get(&name)?;
         (planned.row.incarnation == occurrence.incarnation).then_some(name)
@@ -94,6 +114,7 @@ impl Model {
 
     /// The name of the queue that a replay goes to.
     fn may_run_again(&self, dead: &Execution) -> Result<QueueId, Refusal> {
+        self.may_replay_member(dead)?;
         let key = dead.unique_key.as_ref();
         let holder = key.and_then(|key| self.holders(dead.tenant.0, key).first().copied());
         if let Some(holder) = holder {
@@ -129,6 +150,12 @@ impl Model {
             return Err(Refusal::Overlap { blocker });
         }
         let wanted = command.due_at.unwrap_or(self.now);
+        let is_on_hosts = row.is_host_run() && row.started_at.is_some();
+        let state = if is_on_hosts {
+            ExecutionState::Leased
+        } else {
+            state
+        };
         let stays = match state {
             ExecutionState::Leased if command.due_at.is_some() => return Err(Refusal::Leased),
             ExecutionState::Leased => true,

@@ -34,6 +34,15 @@ impl Planned {
         }
     }
 
+    /// Whether nothing is open or to come. A schedule with parents can always run again.
+    pub(super) fn is_over(&self) -> bool {
+        self.status.next.is_none() && self.status.open.is_empty() && !self.is_chained()
+    }
+
+    fn is_chained(&self) -> bool {
+        self.row.spec.rule.parents().is_some()
+    }
+
     pub(super) fn is_used_up(&self) -> bool {
         match self.row.spec.rule.max_occurrences {
             Some(max) => self.status.created_count >= max,
@@ -92,6 +101,7 @@ impl Model {
                 current,
             });
         }
+        self.check_cycle(tenant, &command.id, &command.spec)?;
         let queue = QueueNo(self.queue_for(&command.queue, Some(tenant)));
         let (mut planned, did) = match present {
             None => (self.created(command, tenant, queue), Written::Created),
@@ -168,7 +178,7 @@ impl Model {
         }
         planned.status.cursor = command.plan.cursor;
         if let ScheduleState::Completed { .. } = planned.status.state {
-            if self.coming(&planned, &command.plan).is_none() {
+            if self.coming(&planned, &command.plan).is_none() && !planned.is_chained() {
                 self.wake(&mut planned);
                 self.set_alarm(&mut planned);
                 return planned;
@@ -185,7 +195,7 @@ impl Model {
         let is_active = planned.status.state == ScheduleState::Active;
         planned.status.cursor = plan.cursor;
         planned.status.next = self.coming(planned, plan).filter(|_| is_active);
-        if is_active && planned.status.next.is_none() && planned.status.open.is_empty() {
+        if is_active && planned.is_over() {
             planned.status.state = ScheduleState::Completed { at: self.now };
         }
         self.wake(planned);

@@ -3,6 +3,8 @@
 //! A failure prints the seed and the number of entries of the shortest history that shows it; `replay` with these two
 //! runs it alone.
 
+mod groups;
+
 use std::sync::Arc;
 
 use proptest::prelude::*;

@@ -149,7 +149,7 @@ fn plan(cursor: Timestamp, dice: &mut Dice) -> Plan {
     Plan { cursor, next }
 }
 
-fn spec(dice: &mut Dice) -> ScheduleSpec {
+pub(super) fn spec(dice: &mut Dice) -> ScheduleSpec {
     let when = match dice.below(4) {
         0 => When::AfterEnd(Millis(*dice.pick(&[0, 30_000]))),
         1 => When::Cron("* * * * *".into()),
@@ -174,6 +174,7 @@ fn spec(dice: &mut Dice) -> ScheduleSpec {
         past: PastPolicy::default(),
         keep_for: Millis(*dice.pick(&[0, 60_000, 604_800_000])),
         pause_after_failures: dice.once_in(3).then(|| 1 + dice.small(2)),
+        each: None,
     }
 }
 
@@ -240,7 +241,12 @@ fn put(model: &Model, dice: &mut Dice) -> ScheduleCommand {
     }))
 }
 
-fn skip(from: Timestamp, to: Timestamp, reason: SkipReason, dice: &mut Dice) -> SkipRecord {
+pub(super) fn skip(
+    from: Timestamp,
+    to: Timestamp,
+    reason: SkipReason,
+    dice: &mut Dice,
+) -> SkipRecord {
     SkipRecord {
         from,
         to,
@@ -251,6 +257,7 @@ fn skip(from: Timestamp, to: Timestamp, reason: SkipReason, dice: &mut Dice) -> 
             .once_in(9)
             .then(|| ExecutionId::new("blocker").expect("an id")),
         local: (reason == SkipReason::DstGap).then(|| "02:30".to_owned()),
+        parent: None,
     }
 }
 

@@ -109,7 +109,7 @@ fn target(model: &Model, dice: &mut Dice) -> (TenantId, ExecutionId) {
     (tenant(dice), chosen_id(dice))
 }
 
-fn ended(model: &Model) -> Vec<&Execution> {
+pub(super) fn ended(model: &Model) -> Vec<&Execution> {
     let rows = model.history.values();
     rows.filter_map(|record| match record {
         Record::Final(done) => Some(&done.execution),
@@ -194,7 +194,7 @@ fn reschedule(model: &Model, dice: &mut Dice) -> ExecutionCommand {
     })
 }
 
-fn submit(model: &Model, dice: &mut Dice) -> ExecutionCommand {
+pub(super) fn submit(model: &Model, dice: &mut Dice) -> ExecutionCommand {
     let wait = Millis(*dice.pick(&[0, 0, 0, 600, 40_000, 5_000_000, 300_000_000]));
     let minted = ended(model).first().map(|row| row.id.clone());
     ExecutionCommand::Submit(Box::new(SubmitExecution {
@@ -228,6 +228,7 @@ fn submit(model: &Model, dice: &mut Dice) -> ExecutionCommand {
             run_if: *dice.pick(RunIf::ALL),
             otherwise: *dice.pick(Otherwise::ALL),
         }),
+        batch: None,
     }))
 }
 

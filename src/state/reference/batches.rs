@@ -1,0 +1,453 @@
+//! Batches. Counters are not kept: they are counted from the members whenever a batch is stored.
+
+use std::collections::BTreeMap;
+
+use super::executions::{Name, New};
+use super::{Answer, Caller, Model, timer};
+use punctual_base::ids::{ExecutionId, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::batch::{
+    AddToBatch, BatchAction, BatchState, BatchTask, Counts, CreateBatch, FollowUp, Intake,
+    JobBatch, Links, Member, Membership, SteerBatch,
+};
+use punctual_model::command::Actor;
+use punctual_model::command::executions::{CancelMode, ReplayExecution};
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::due::{DueEntry, DueKey, DueKind};
+use punctual_model::execution::{Cause, Execution, ExecutionState};
+
+/// Members that one step visits.
+const PAGE: usize = 200;
+
+/// A batch with everything of it.
+#[derive(Clone, Debug)]
+pub(super) struct Group {
+    pub(super) row: JobBatch,
+    pub(super) members: BTreeMap<String, Member>,
+    pub(super) follow_ups: Vec<FollowUp>,
+}
+
+impl Group {
+    /// An open batch without members.
+    pub(super) fn new(tenant: u32, id: ExecutionId, command: &CreateBatch, now: Timestamp) -> Self {
+        let row = JobBatch {
+            tenant: TenantNo(tenant),
+            id,
+            queue: command.queue.clone(),
+            description: command.description.clone(),
+            created_at: now,
+            expires_at: now.plus(command.expires_after),
+            intake: Intake::Open,
+            cancel: None,
+            counts: Counts::default(),
+            follow_ups: command
+                .follow_ups
+                .iter()
+                .map(|f| (f.run_if, None))
+                .collect(),
+            hosts: None,
+            ended_at: None,
+            task: None,
+            blocked: None,
+            due_key: None,
+            labels: command.labels.clone(),
+        };
+        Self {
+            row,
+            members: BTreeMap::new(),
+            follow_ups: command.follow_ups.clone(),
+        }
+    }
+
+    fn closed(&self, now: Timestamp) -> Refusal {
+        let row = &self.row;
+        let state = match row.intake {
+            _ if row.cancel.is_some() => BatchState::Cancelled,
+            Intake::Expired => BatchState::Expired,
+            Intake::Open if row.expires_at <= now => BatchState::Expired,
+            _ => row.state(),
+        };
+        Refusal::BatchClosed { state }
+    }
+
+    fn is_open(&self, now: Timestamp) -> bool {
+        self.row.state() == BatchState::Open && now < self.row.expires_at
+    }
+}
+
+impl Model {
+    /// The due entry of a group whose next step is at `at`. An entry that means the same time stays.
+    pub(super) fn step_key(&self, old: Option<DueKey>, at: Option<Timestamp>) -> Option<DueKey> {
+        let at = at?.max(self.now);
+        let kept = old.filter(|key| key.at.max(self.now) == at);
+        Some(kept.unwrap_or_else(|| timer(self.now, at)))
+    }
+
+    /// Changes a batch, and then recounts it and sets its next step.
+    pub(super) fn change(&mut self, name: &Name, change: impl FnOnce(&mut Group)) {
+        let mut group = self.batches.remove(name).expect("a batch");
+        change(&mut group);
+        if !group.row.is_at(BatchTask::Remove) {
+            group.row.counts = Counts::default();
+            for member in group.members.values() {
+                *group.row.counts.of(member) += 1;
+            }
+        }
+        group.row.due_key = self.step_key(group.row.due_key, group.row.next_step());
+        self.batches.insert(name.clone(), group);
+    }
+
+    pub(super) fn batch(&self, name: &Name) -> Result<&Group, Refusal> {
+        let group = self.batches.get(name);
+        let group = group.filter(|group| !group.row.is_at(BatchTask::Remove));
+        group.ok_or(Refusal::BatchNotFound)
+    }
+
+    // ---- commands ---------------------------------------------------------------------------------------------
+
+    /// Histories are too small for the limits on batches and members.
+    pub(super) fn create_batch(&mut self, command: &CreateBatch) -> Answer {
+        let tenant = self.tenant(&command.tenant)?;
+        let queues = command.follow_ups.iter().map(|follow_up| &follow_up.queue);
+        for queue in [&command.queue].into_iter().chain(queues) {
+            self.may_put_into(&command.tenant, queue)?;
+        }
+        let id = ExecutionId::mint(self.token, self.slot(), TenantNo(tenant));
+        let name = (tenant, id.to_string());
+        let group = Group::new(tenant, id.clone(), command, self.now);
+        self.batches.insert(name.clone(), group);
+        self.change(&name, |_| {});
+        Ok(Outcome::Submitted {
+            written: Written::Created,
+            tenant: TenantNo(tenant),
+            execution: id,
+        })
+    }
+
+    pub(super) fn steer_batch(&mut self, command: &SteerBatch) -> Answer {
+        let tenant = self.tenant(&command.tenant)?;
+        let name = (tenant, command.id.to_string());
+        let group = self.batch(&name)?;
+        let (row, closed) = (&group.row, group.closed(self.now));
+        let is_changed = match command.action {
+            BatchAction::Seal if group.is_open(self.now) => true,
+            BatchAction::Seal if row.intake == Intake::Sealed && row.cancel.is_none() => false,
+            BatchAction::Cancel(_) if row.ended_at.is_some() && row.cancel.is_some() => false,
+            BatchAction::Cancel(mode) if row.ended_at.is_none() => {
+                row.cancel != Some(mode) && row.cancel != Some(CancelMode::Now)
+            }
+            BatchAction::Retry if row.hosts.is_some() && row.cancel.is_none() => {
+                if row.state() != BatchState::Succeeded {
+                    return self.retry_hosts(command, &name);
+                }
+                false
+            }
+            BatchAction::Retry if row.cancel.is_none() => row.counts.failed() > 0,
+            _ => return Err(closed),
+        };
+        let target = self.execution_name(tenant, &command.id);
+        if is_changed {
+            self.expire_batch(&name);
+        }
+        match command.action {
+            _ if !is_changed => {}
+            BatchAction::Seal => self.change(&name, |group| group.row.intake = Intake::Sealed),
+            BatchAction::Cancel(mode) => {
+                self.cancel_batch(&name, mode);
+                self.audit(tenant, "batch.cancel", target);
+            }
+            BatchAction::Retry => {
+                self.change(&name, |Group { row, .. }| {
+                    (row.ended_at, row.blocked) = (None, None);
+                    row.task = Some((BatchTask::Retry, None));
+                });
+                self.audit(tenant, "batch.retry", target);
+            }
+        }
+        Ok(Outcome::Submitted {
+            written: [Written::Unchanged, Written::Updated][usize::from(is_changed)],
+            tenant: TenantNo(tenant),
+            execution: command.id.clone(),
+        })
+    }
+
+    pub(super) fn cancel_batch(&mut self, name: &Name, mode: CancelMode) {
+        self.change(name, |Group { row, .. }| {
+            (row.cancel, row.blocked) = (Some(mode), None);
+            row.task = Some((BatchTask::Cancel, None));
+        });
+    }
+
+    // ---- members ----------------------------------------------------------------------------------------------
+
+    /// The links of the execution that `add` makes a member.
+    pub(super) fn admit_member(
+        &self,
+        tenant: u32,
+        add: &AddToBatch,
+    ) -> Result<Box<Links>, Refusal> {
+        let group = self.batch(&(tenant, add.batch.to_string()))?;
+        let by = add.by.as_ref().map(|by| (tenant, by.to_string()));
+        let by = by.and_then(|by| self.open.get(&by)?.row.membership());
+        let is_from_inside = by.is_some_and(|by| by.batch == add.batch && !by.is_host)
+            && group.row.intake == Intake::Sealed
+            && group.row.cancel.is_none()
+            && group.row.ended_at.is_none();
+        if !group.is_open(self.now) && !is_from_inside {
+            return Err(group.closed(self.now));
+        }
+        Ok(Box::new(Links {
+            member: Some(Membership {
+                batch: add.batch.clone(),
+                name: format!("{:010}", group.members.len()),
+                is_host: false,
+            }),
+            ..Links::default()
+        }))
+    }
+
+    /// Rejects the replay of a host's execution whose run is over.
+    pub(super) fn may_replay_member(&self, dead: &Execution) -> Result<(), Refusal> {
+        let Some(member) = dead.membership().filter(|member| member.is_host) else {
+            return Ok(());
+        };
+        let group = self.batch(&(dead.tenant.0, member.batch.to_string()))?;
+        match group.row.ended_at.is_some() || group.row.cancel.is_some() {
+            true => Err(group.closed(self.now)),
+            false => Ok(()),
+        }
+    }
+
+    /// Enters a new execution into its batch. A replay takes the place of an execution that did not succeed.
+    pub(super) fn enter_batch(&mut self, new: &Execution) {
+        let Some(member) = new.membership() else {
+            return;
+        };
+        let name = (new.tenant.0, member.batch.to_string());
+        let Ok(group) = self.batch(&name) else {
+            return;
+        };
+        let has_place = group.members.get(&member.name).is_none_or(|old| {
+            let has_failed = old.end.is_some_and(|end| end != ExecutionState::Succeeded);
+            old.execution.is_none() || (has_failed && old.execution == new.replay_of)
+        });
+        if has_place && group.row.cancel.is_none() {
+            let entered = Member {
+                name: member.name.clone(),
+                execution: Some(new.id.clone()),
+                end: None,
+            };
+            self.change(&name, |group| {
+                group.members.insert(member.name.clone(), entered);
+                group.row.ended_at = None;
+            });
+        }
+    }
+
+    pub(super) fn leave_batch(&mut self, ended: &Execution) {
+        let Some(member) = ended.membership() else {
+            return;
+        };
+        let name = (ended.tenant.0, member.batch.to_string());
+        let own = self.batch(&name).ok();
+        let own = own.and_then(|group| group.members.get(&member.name));
+        if own.is_some_and(|own| own.end.is_none() && own.execution.as_ref() == Some(&ended.id)) {
+            self.change(&name, |group| {
+                group.members.get_mut(&member.name).expect("there").end = Some(ended.state);
+                group.row.blocked = None;
+            });
+        }
+    }
+
+    // ---- the step ---------------------------------------------------------------------------------------------
+
+    /// Takes the step of a batch or join. Returns whether it was due with this entry.
+    pub(super) fn step_group(&mut self, entry: &DueEntry) -> bool {
+        let name = (entry.tenant.0, entry.id.clone());
+        let own = match entry.kind {
+            DueKind::Batch => self.batches.get(&name).and_then(|group| group.row.due_key),
+            _ => self.joins.get(&name).and_then(|join| join.due_key),
+        };
+        let is_due = own == Some(entry.key) && entry.key.at <= self.now;
+        match entry.kind {
+            _ if !is_due => {}
+            DueKind::Batch => self.step_batch(&name),
+            _ => self.step_join(&name),
+        }
+        is_due
+    }
+
+    fn expire_batch(&mut self, name: &Name) {
+        let now = self.now;
+        self.change(name, |Group { row, .. }| {
+            if row.state() == BatchState::Open && row.expires_at <= now {
+                row.intake = Intake::Expired;
+            }
+        });
+    }
+
+    /// Removes up to `most` members. If there are fewer, it removes the batch too.
+    fn remove_members(&mut self, name: &Name, most: usize) {
+        if self.batches[name].members.len() < most {
+            self.batches.remove(name);
+            return;
+        }
+        let now = self.now;
+        self.change(name, |Group { row, members, .. }| {
+            for _ in 0..most {
+                let last = members.pop_first().map(|(name, _)| name);
+                row.task = Some((BatchTask::Remove, last));
+            }
+            row.ended_at.get_or_insert(now);
+        });
+    }
+
+    fn step_batch(&mut self, name: &Name) {
+        let now = self.now;
+        let row = &mut self.batches.get_mut(name).expect("there").row;
+        row.due_key = None;
+        let is_old = row
+            .ended_at
+            .is_some_and(|at| at.plus(Millis::days(14)) <= now);
+        if is_old || row.is_at(BatchTask::Remove) {
+            return self.remove_members(name, PAGE);
+        }
+        self.expire_batch(name);
+        if self.batches[name].row.is_at(BatchTask::ListHosts) {
+            self.list_hosts(name);
+        }
+        let result = self.advance_task(name).and_then(|()| self.end_batch(name));
+        self.change(name, |Group { row, .. }| {
+            row.blocked = result.err().map(|why| (why, now.plus(Millis(10_000))));
+            row.due_key = None;
+        });
+    }
+
+    fn advance_task(&mut self, name: &Name) -> Result<(), Refusal> {
+        let Some((task, last)) = self.batches[name].row.task.clone() else {
+            return Ok(());
+        };
+        let members = self.batches[name].members.values();
+        let page = members.filter(|member| Some(&member.name) > last.as_ref());
+        let page: Vec<Member> = page.take(PAGE).cloned().collect();
+        for member in &page {
+            match task {
+                BatchTask::Cancel => self.cancel_member(name, member),
+                BatchTask::Retry => self.retry_member(name, member)?,
+                _ if self.start_host(name, member)? => {}
+                _ => return Ok(()),
+            }
+            let last = Some(member.name.clone());
+            self.change(name, |group| group.row.task = Some((task, last)));
+        }
+        if page.len() < PAGE {
+            self.change(name, |group| group.row.task = None);
+        }
+        Ok(())
+    }
+
+    fn cancel_member(&mut self, name: &Name, member: &Member) {
+        let mode = self.batches[name].row.cancel.expect("cancelled");
+        match &member.execution {
+            _ if member.end.is_some() => {}
+            None => self.drop_host(name, member),
+            Some(id) => {
+                let by = Caller {
+                    actor: Actor::Named("batch".into()),
+                    reason: Some(format!("batch {} was cancelled", name.1)),
+                    ..self.caller.clone()
+                };
+                let leader = std::mem::replace(&mut self.caller, by);
+                self.cancel_open(&(name.0, id.to_string()), mode);
+                self.caller = leader;
+            }
+        }
+    }
+
+    /// Only a full quota stops the task. Any other rejection leaves the member failed.
+    fn retry_member(&mut self, name: &Name, member: &Member) -> Result<(), Refusal> {
+        let (Some(id), Some(ExecutionState::DeadLettered | ExecutionState::Expired)) =
+            (&member.execution, member.end)
+        else {
+            return Ok(());
+        };
+        let Some((key, done)) = self.find_final(&(name.0, id.to_string())) else {
+            return Ok(());
+        };
+        let own = done.execution.membership();
+        if own.is_none_or(|own| own.batch.as_str() != name.1 || own.name != member.name) {
+            return Ok(());
+        }
+        let replay = ReplayExecution {
+            tenant: self.tenants[&name.0].id.clone(),
+            id: id.clone(),
+            force: false,
+            traceparent: None,
+        };
+        match self.run_again(&replay, &key, &done.execution) {
+            Err(why @ Refusal::QuotaExceeded { .. }) => Err(why),
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends a batch that has nothing left to do.
+    fn end_batch(&mut self, name: &Name) -> Result<(), Refusal> {
+        let Group {
+            row, follow_ups, ..
+        } = self.batches[name].clone();
+        if row.state() != BatchState::Running || row.task.is_some() || row.counts.unfinished() > 0 {
+            return Ok(());
+        }
+        let mut submitted = Ok(());
+        for (place, follow_up) in follow_ups.into_iter().enumerate() {
+            if row.outcome().meets(follow_up.run_if) && row.follow_ups[place].1.is_none() {
+                match self.submit_follow_up(&row, follow_up) {
+                    Ok(id) => self.change(name, |group| group.row.follow_ups[place].1 = Some(id)),
+                    Err(why) => submitted = Err(why),
+                }
+            }
+        }
+        submitted?;
+        let now = self.now;
+        self.change(name, |group| group.row.ended_at = Some(now));
+        if row.hosts.is_some() {
+            self.end_host_run(name);
+        }
+        Ok(())
+    }
+
+    fn submit_follow_up(
+        &mut self,
+        batch: &JobBatch,
+        follow_up: FollowUp,
+    ) -> Result<ExecutionId, Refusal> {
+        let tenant = batch.tenant.0;
+        self.may_put_into(&self.tenants[&tenant].id, &follow_up.queue)?;
+        let links = Links {
+            after_batch: Some(batch.id.clone()),
+            ..Links::default()
+        };
+        let new = New {
+            tenant,
+            queue: self.queue_for(&follow_up.queue, Some(tenant)),
+            cause: Cause::Dependency,
+            template: follow_up.template,
+            due_at: self.now,
+            links: Some(Box::new(links)),
+            ..New::default()
+        };
+        self.create(new)
+    }
+
+    /// Removes one row of a tenant that is being deleted. Returns whether there was one.
+    pub(super) fn remove_group_row(&mut self, tenant: u32) -> bool {
+        if let Some(name) = self.batches.keys().find(|name| name.0 == tenant).cloned() {
+            self.remove_members(&name, 1);
+            return true;
+        }
+        let host = self.hosts.keys().find(|name| name.0 == tenant).cloned();
+        let join = self.joins.keys().find(|name| name.0 == tenant).cloned();
+        host.is_some_and(|name| self.hosts.remove(&name).is_some())
+            || join.is_some_and(|name| self.joins.remove(&name).is_some())
+    }
+}

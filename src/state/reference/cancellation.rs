@@ -1,0 +1,101 @@
+//! Cancellation and deletion of executions.
+
+use super::executions::Name;
+use super::leases::Ending;
+use super::{Answer, Model};
+use punctual_model::command::executions::{CancelExecution, CancelMode, DeleteExecution};
+use punctual_model::command::outcome::{CancelDid, Outcome, Refusal, Written};
+use punctual_model::execution::{AttemptOutcome, CancelRequest, ExecutionState, FinalReason};
+
+impl Model {
+    pub(super) fn cancel(&mut self, command: &CancelExecution) -> Answer {
+        let tenant = self.tenant(&command.tenant)?;
+        let name = (tenant, command.id.to_string());
+        let Some(open) = self.open.get(&name).cloned() else {
+            let (_, done) = self.find_final(&name).ok_or(Refusal::ExecutionNotFound)?;
+            let state = done.execution.state;
+            return Ok(Outcome::Cancelled(CancelDid::AlreadyFinal(state)));
+        };
+        super::demand(command.expect, Some(open.row.revision))?;
+        let is_requested = open.lease.is_some() && command.mode == CancelMode::Request;
+        if is_requested && open.row.cancel.is_some() {
+            return Ok(Outcome::Cancelled(CancelDid::Requested));
+        }
+        let did = self.cancel_open(&name, command.mode);
+        self.audit(
+            tenant,
+            "execution.cancel",
+            self.execution_name(tenant, &command.id),
+        );
+        Ok(Outcome::Cancelled(did))
+    }
+
+    pub(super) fn cancel_open(&mut self, name: &Name, mode: CancelMode) -> CancelDid {
+        if self.open[name].lease.is_none() {
+            self.cancel_waiting(name);
+            return CancelDid::Cancelled;
+        }
+        self.request_cancel(name);
+        if mode == CancelMode::Now {
+            self.end_lease(name, Ending::plain(AttemptOutcome::Cancelled, 0));
+            return CancelDid::Cancelled;
+        }
+        let open = self.open.get_mut(name).expect("there");
+        open.lease.as_mut().expect("leased").cancel_requested = true;
+        CancelDid::Requested
+    }
+
+    fn request_cancel(&mut self, name: &Name) {
+        let request = CancelRequest {
+            at: self.now,
+            by: self.caller.actor.as_str().to_owned(),
+            reason: self.caller.reason.clone(),
+        };
+        let revision = self.revision();
+        let row = &mut self.open.get_mut(name).expect("open").row;
+        row.revision = revision;
+        if row.cancel.is_none() {
+            row.cancel = Some(request);
+        }
+    }
+
+    pub(super) fn cancel_waiting(&mut self, name: &Name) {
+        self.request_cancel(name);
+        self.finish(
+            name,
+            ExecutionState::Cancelled,
+            FinalReason::CancelRequested,
+        );
+    }
+
+    pub(super) fn delete_execution(&mut self, command: &DeleteExecution) -> Answer {
+        let tenant = self.tenant(&command.tenant)?;
+        let name = (tenant, command.id.to_string());
+        if self.open.contains_key(&name) {
+            return Err(Refusal::NotFinal);
+        }
+        let (key, done) = self.find_final(&name).ok_or(Refusal::ExecutionNotFound)?;
+        let state = done.execution.state;
+        if command.dead_only && state != ExecutionState::DeadLettered {
+            return Err(Refusal::NotDeadLettered { state });
+        }
+        self.erase(&key);
+        if done.execution.chosen_id {
+            self.chosen.remove(&name);
+        }
+        let verb = if command.dead_only {
+            "discard"
+        } else {
+            "delete"
+        };
+        self.audit(
+            tenant,
+            &format!("execution.{verb}"),
+            self.execution_name(tenant, &command.id),
+        );
+        Ok(Outcome::Written {
+            written: Written::Deleted,
+            revision: self.revision(),
+        })
+    }
+}

@@ -1,0 +1,269 @@
+//! The known hosts, and runs on every host. Histories are too small for the limits on hosts and their bytes.
+
+use std::collections::BTreeSet;
+
+use super::admin::wrote;
+use super::batches::Group;
+use super::executions::{Name, New};
+use super::{Answer, Model};
+use punctual_base::ids::TenantNo;
+use punctual_base::time::Millis;
+use punctual_model::batch::{
+    BatchState, BatchTask, CreateBatch, Intake, Links, Member, Membership, SteerBatch,
+};
+use punctual_model::command::executions::{CancelMode, ReplayExecution};
+use punctual_model::command::outcome::{Outcome, Refusal, Written};
+use punctual_model::execution::{Execution, ExecutionState, FinalReason, Labels, StoredPayload};
+use punctual_model::host::{Host, NoteHosts, RetireHost, name_in};
+
+impl Model {
+    /// A host with the workers that were seen in the last seven days, if it has any.
+    fn host(&self, name: &Name) -> Option<Host> {
+        let mut host = self.hosts.get(name)?.clone();
+        host.workers
+            .retain(|(_, at)| self.now.since(*at) < Millis::days(7));
+        (!host.workers.is_empty()).then_some(host)
+    }
+
+    pub(super) fn note_hosts(&mut self, command: &NoteHosts) -> Answer {
+        let scope = command.tenant.map_or(0, |no| no.0);
+        let tenant = self.tenants.get(&scope);
+        if command.tenant.is_some() && tenant.is_none_or(|row| row.deletion.is_some()) {
+            return Err(Refusal::TenantNotFound);
+        }
+        let mut done = 0;
+        for worker in &command.workers {
+            let Some(label) = name_in(&worker.labels) else {
+                continue;
+            };
+            let name = (scope, label.to_owned());
+            let mut host = self.host(&name).unwrap_or_else(|| Host {
+                tenant: command.tenant,
+                name: label.to_owned(),
+                first_seen_at: self.now,
+                workers: Vec::new(),
+            });
+            host.workers.retain(|(known, _)| known != worker);
+            host.workers.push((worker.clone(), self.now));
+            host.workers.drain(..host.workers.len().saturating_sub(8));
+            self.hosts.insert(name, host);
+            done += 1;
+        }
+        Ok(Outcome::Processed { done })
+    }
+
+    pub(super) fn retire_host(&mut self, command: &RetireHost) -> Answer {
+        let (scope, target) = match &command.tenant {
+            Some(id) => (self.tenant(id)?, format!("{id}/{}", command.name)),
+            None => (0, command.name.clone()),
+        };
+        let name = (scope, command.name.clone());
+        if self.host(&name).is_none() {
+            return wrote(Written::Unchanged, self.revision());
+        }
+        self.hosts.remove(&name);
+        self.audit(scope, "host.retire", target);
+        wrote(Written::Deleted, self.revision())
+    }
+
+    // ---- runs -------------------------------------------------------------------------------------------------
+
+    /// Starts the batch of a run that would become ready.
+    pub(super) fn begin_host_run(&mut self, run: &mut Execution) {
+        (run.state, run.state_since) = (ExecutionState::Waiting, self.now);
+        (run.started_at, run.due_key) = (Some(self.now), None);
+        let name = (run.tenant.0, run.id.to_string());
+        let create = CreateBatch {
+            tenant: self.tenants[&name.0].id.clone(),
+            queue: self.queues[&run.queue.0].id.clone(),
+            description: String::new(),
+            labels: Labels::new(),
+            expires_after: Millis::ZERO,
+            follow_ups: Vec::new(),
+        };
+        let group = Group::new(name.0, run.id.clone(), &create, self.now);
+        assert!(self.batches.insert(name.clone(), group).is_none());
+        self.change(&name, |Group { row, .. }| {
+            row.intake = Intake::Sealed;
+            row.hosts = run
+                .occurrence
+                .clone()
+                .zip(run.links.as_ref().and_then(|l| l.each));
+            row.task = Some((BatchTask::ListHosts, None));
+        });
+    }
+
+    pub(super) fn list_hosts(&mut self, name: &Name) {
+        let run = &self.open[name].row;
+        let queue = &self.queues[&run.queue.0].id;
+        let visible = self
+            .hosts
+            .keys()
+            .filter(|host| [0, name.0].contains(&host.0));
+        let hosts: BTreeSet<String> = visible
+            .filter_map(|host| self.host(host))
+            .filter(|host| host.takes(queue, &run.template))
+            .map(|host| host.name)
+            .collect();
+        let former = run.replay_of.as_ref().map(|id| (name.0, id.to_string()));
+        let former = former.and_then(|former| self.batch(&former).ok());
+        let former = former.filter(|group| group.row.outcome() != BatchState::Succeeded);
+        let member = |host: String| {
+            let earlier = former.and_then(|group| group.members.get(&host));
+            let member = match earlier {
+                Some(done) if done.end == Some(ExecutionState::Succeeded) => done.clone(),
+                _ => Member {
+                    name: host.clone(),
+                    execution: None,
+                    end: None,
+                },
+            };
+            (host, member)
+        };
+        let members = hosts.into_iter().map(member).collect();
+        self.change(name, |group| {
+            group.members = members;
+            group.row.task = Some((BatchTask::StartHosts, None));
+        });
+    }
+
+    /// Gives a host its turn. Returns false if it must wait for another host to end.
+    pub(super) fn start_host(&mut self, name: &Name, member: &Member) -> Result<bool, Refusal> {
+        let row = &self.batches[name].row;
+        let (counts, (_, each)) = (row.counts, row.hosts.clone().expect("a run"));
+        let has_reached = |count, max: Option<u32>| max.is_some_and(|max| count >= u64::from(max));
+        if member.end.is_some() {
+            return Ok(true);
+        } else if has_reached(counts.dead_lettered, each.max_failures) {
+            self.drop_host(name, member);
+            return Ok(true);
+        } else if has_reached(counts.open, each.max_parallel) {
+            return Ok(false);
+        }
+        let run = self.open[name].clone();
+        match self.room(name.0, Some(run.row.queue.0), None) {
+            Err(Refusal::QuotaExceeded { .. }) if counts.open == 0 => {}
+            room => room?,
+        }
+        let mut template = run.row.template;
+        if run.row.payload != StoredPayload::Inline {
+            template.payload = run.body.expect("a body");
+        }
+        template.requires.insert("host".into(), member.name.clone());
+        template.timeouts.start.get_or_insert(Millis::minutes(5));
+        let links = Links {
+            member: Some(Membership {
+                batch: run.row.id,
+                name: member.name.clone(),
+                is_host: true,
+            }),
+            parents: run.row.links.expect("a run").parents,
+            ..Links::default()
+        };
+        self.insert(New {
+            tenant: name.0,
+            queue: run.row.queue.0,
+            occurrence: run.row.occurrence,
+            cause: run.row.cause,
+            template,
+            due_at: self.now,
+            traceparent: run.row.traceparent,
+            links: Some(Box::new(links)),
+            ..New::default()
+        });
+        Ok(true)
+    }
+
+    /// Ends a host whose turn never comes.
+    pub(super) fn drop_host(&mut self, name: &Name, member: &Member) {
+        self.change(name, |group| {
+            let own = group.members.get_mut(&member.name).expect("there");
+            own.end = Some(ExecutionState::Cancelled);
+        });
+    }
+
+    /// A run that ends before its batch asks its hosts to stop.
+    pub(super) fn stop_hosts(&mut self, ended: &Execution) {
+        let name = (ended.tenant.0, ended.id.to_string());
+        let row = self.batch(&name).ok().map(|group| &group.row);
+        if ended.is_host_run() && row.is_some_and(|r| r.ended_at.is_none() && r.cancel.is_none()) {
+            self.cancel_batch(&name, CancelMode::Request);
+        }
+    }
+
+    /// Ends the run of a batch that has ended. No history has more than ten hosts.
+    pub(super) fn end_host_run(&mut self, name: &Name) {
+        if !self.open.contains_key(name) {
+            return;
+        }
+        let Group { row, members, .. } = &self.batches[name];
+        let ended = |state| -> Vec<&str> {
+            let found = members.values().filter(|member| member.end == Some(state));
+            found.map(|member| member.name.as_str()).collect()
+        };
+        let (failed, missed) = (
+            ended(ExecutionState::DeadLettered),
+            ended(ExecutionState::Expired),
+        );
+        let (hosts, succeeded) = (members.len(), ended(ExecutionState::Succeeded).len());
+        let cancelled = (ExecutionState::Cancelled, FinalReason::CancelRequested);
+        let (state, reason) = match () {
+            () if row.cancel.is_some() => cancelled,
+            () if !failed.is_empty() => {
+                (ExecutionState::DeadLettered, FinalReason::AttemptsExhausted)
+            }
+            () if !missed.is_empty() || hosts == 0 => {
+                (ExecutionState::Expired, FinalReason::StartTimeout)
+            }
+            () if succeeded == hosts => (ExecutionState::Succeeded, FinalReason::Completed),
+            () => cancelled,
+        };
+        let mut message = match hosts {
+            0 => "no known host has a worker for this job".to_owned(),
+            _ => format!("{succeeded} of {hosts} hosts succeeded"),
+        };
+        for (word, names) in [("failed", &failed), ("missed", &missed)] {
+            if !names.is_empty() {
+                message = format!("{message}; {word}: {}", names.join(", "));
+            }
+        }
+        let result = format!(
+            r#"{{"message":"{message}","hosts":{hosts},"succeeded":{succeeded},"failed":{},"missed":{},"cancelled":{}}}"#,
+            failed.len(),
+            missed.len(),
+            ended(ExecutionState::Cancelled).len(),
+        );
+        self.finish_with(name, state, reason, (result.into_bytes(), false));
+    }
+
+    /// Replays the run of a batch that has not succeeded.
+    pub(super) fn retry_hosts(&mut self, command: &SteerBatch, name: &Name) -> Answer {
+        if self.batches[name].row.ended_at.is_none() {
+            return Err(Refusal::NotFinal);
+        }
+        let (key, done) = self.find_final(name).ok_or(Refusal::ExecutionNotFound)?;
+        let (written, execution) = match done.replayed_as {
+            Some(replay) => (Written::Existing, replay),
+            None => {
+                let replay = ReplayExecution {
+                    tenant: command.tenant.clone(),
+                    id: command.id.clone(),
+                    force: false,
+                    traceparent: None,
+                };
+                let id = self.run_again(&replay, &key, &done.execution)?;
+                self.audit(
+                    name.0,
+                    "batch.retry",
+                    self.execution_name(name.0, &command.id),
+                );
+                (Written::Created, id)
+            }
+        };
+        Ok(Outcome::Submitted {
+            written,
+            tenant: TenantNo(name.0),
+            execution,
+        })
+    }
+}
