@@ -439,15 +439,20 @@ impl Model {
         self.create(new)
     }
 
-    /// Removes one row of a tenant that is being deleted. Returns whether there was one.
-    pub(super) fn remove_group_row(&mut self, tenant: u32) -> bool {
-        if let Some(name) = self.batches.keys().find(|name| name.0 == tenant).cloned() {
+    /// Removes one row of a tenant that is being deleted. Returns the key of its batch, host or join.
+    pub(super) fn remove_group_row(&mut self, tenant: u32) -> Option<Vec<u8>> {
+        let is_own = |name: &&Name| name.0 == tenant;
+        let (tag, name) = if let Some(name) = self.batches.keys().find(is_own).cloned() {
             self.remove_members(&name, 1);
-            return true;
-        }
-        let host = self.hosts.keys().find(|name| name.0 == tenant).cloned();
-        let join = self.joins.keys().find(|name| name.0 == tenant).cloned();
-        host.is_some_and(|name| self.hosts.remove(&name).is_some())
-            || join.is_some_and(|name| self.joins.remove(&name).is_some())
+            (b'B', name)
+        } else if let Some(name) = self.hosts.keys().find(is_own).cloned() {
+            self.hosts.remove(&name);
+            (b'H', name)
+        } else {
+            let name = self.joins.keys().find(is_own).cloned()?;
+            self.joins.remove(&name);
+            (b'W', name)
+        };
+        Some([&[tag], &tenant.to_be_bytes()[..], name.1.as_bytes()].concat())
     }
 }

@@ -247,8 +247,8 @@ impl Model {
             return;
         }
         let failures = planned.status.failures_in_row;
-        let is_over = planned.is_over();
-        let may_pause = state == ExecutionState::DeadLettered || is_over;
+        let is_idle = planned.status.next.is_none() && planned.status.open.is_empty();
+        let may_pause = state == ExecutionState::DeadLettered || is_idle;
         if may_pause
             && planned
                 .row
@@ -278,7 +278,7 @@ impl Model {
             );
             return;
         }
-        if !is_over {
+        if !planned.is_over() {
             return;
         }
         planned.status.next = self.after_the_end(planned);

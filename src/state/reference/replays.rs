@@ -69,6 +69,9 @@ impl Model {
             false => self.awaited_again(dead)?,
         };
         let mut links = dead.links.clone();
+        if dead.cause == Cause::Dependency && self.cluster.level() >= 3 {
+            links.get_or_insert_default();
+        }
         if let (Some(run), ChainRun::Manual(root)) = (dead.run_of(), ChainRun::of(dead))
             && !self.children(tenant, &run.schedule).is_empty()
         {

@@ -163,8 +163,8 @@ impl Model {
             .find_map(|(key, row)| (key.0 == no && *row != Limits::default()).then(|| key.clone()))
         {
             self.limits.remove(&key);
-        } else if self.remove_group_row(no) {
-            return true;
+        } else if let Some(key) = self.remove_group_row(no) {
+            *cursor = key;
         } else if let Some(key) = history {
             if let Some(Record::Final(done)) = self.erase(&key) {
                 self.chosen.remove(&(no, done.execution.id.to_string()));
