@@ -55,7 +55,7 @@ fn fault(what: &str, error: rocksdb::Error) -> Fault {
 
 fn family<'a>(db: &'a DB, name: &str) -> Result<Arc<rocksdb::BoundColumnFamily<'a>>, Fault> {
     db.cf_handle(name)
-        .ok_or_else(|| Fault::corrupt(format!("log: family {name} is missing")))
+        .ok_or_else(|| Fault::corrupt(format!("the Raft log's column family {name} is missing")))
 }
 
 struct State {
@@ -275,7 +275,9 @@ impl Shared {
             Some(after) if reaches_disk && after >= state.first => {
                 let stored = self.stored(after)?;
                 let Some(stored) = stored else {
-                    return Err(Fault::corrupt(format!("log: entry {after} is missing")));
+                    return Err(Fault::corrupt(format!(
+                        "entry {after} of the Raft log is missing"
+                    )));
                 };
                 state.tail.end_offset = stored.offset + stored.record.weight();
                 Some(stored.record.position)

@@ -39,7 +39,7 @@ pub(super) fn accept_loss(data_dir: &Path, applied: Option<Position>) -> Result<
     tracing::warn!(
         state_ends_at = applied.map(|p| p.index),
         log_ends_at = state.last.map(|p| p.index),
-        "accepted the Raft log in its current state; any entries after its last one are lost"
+        "--accept-data-loss: starting with the part of the Raft log that remains; any later writes are lost"
     );
     Ok(())
 }

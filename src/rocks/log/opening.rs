@@ -202,7 +202,7 @@ fn check_start(first: &Stored, purged: Option<&Watermark>) -> Result<(), Fault> 
     match index == due && is_chained {
         true => Ok(()),
         false => Err(Fault::corrupt(format!(
-            "log: it begins at entry {index}, and entry {due} is missing"
+            "the Raft log begins at entry {index}, so entry {due} is missing"
         ))),
     }
 }

@@ -228,9 +228,9 @@ impl Group<'_> {
         self.disk.end = match after {
             None => End::default(),
             Some(after) if Some(after) == purged => marked.unwrap_or_default(),
-            Some(after) => self
-                .end_of(after)?
-                .ok_or_else(|| Fault::corrupt(format!("log: entry {after} is missing")))?,
+            Some(after) => self.end_of(after)?.ok_or_else(|| {
+                Fault::corrupt(format!("entry {after} of the Raft log is missing"))
+            })?,
         };
         self.disk.last = after;
         self.written.retain(|(at, _)| *at < from);
