@@ -231,8 +231,8 @@ impl Api {
         let body = &mut full.base;
         if let Some(defaults) = self.defaults_of(body.queue.as_deref()) {
             body.priority = body.priority.or(defaults.priority);
-            body.retry = body.retry.or(defaults.retry);
-            body.timeouts = body.timeouts.or(defaults.timeouts);
+            body.retry = body.retry.take().or(defaults.retry);
+            body.timeouts = body.timeouts.take().or(defaults.timeouts);
         }
         let stored = present.map(|(row, _)| &row.spec.template);
         let outdated = Outdated::take(body, stored);
