@@ -102,6 +102,8 @@ pub(super) enum Origin {
     },
     Renewal,
     Nobody,
+    /// A report of hosts. It needs a real time, so unlike the leader's other commands it begins the time of an unused cluster.
+    Hosts,
 }
 
 /// Where the answer of a call goes when all its parts are there.

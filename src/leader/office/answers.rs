@@ -84,7 +84,7 @@ impl Office {
             }
             Origin::Step { operation, items } => self.step_answered(operation, items, &outcome),
             Origin::Renewal => self.renewing = false,
-            Origin::Nobody | Origin::Removal(_) => {}
+            Origin::Hosts | Origin::Nobody | Origin::Removal(_) => {}
         }
     }
 
@@ -319,6 +319,7 @@ impl Office {
             | Origin::Expire(_)
             | Origin::Removal(_)
             | Origin::Step { .. }
+            | Origin::Hosts
             | Origin::Nobody => {}
         }
     }

@@ -235,7 +235,7 @@ impl Office {
         if self.shared.level() >= 3 {
             let reports = self.shared.workers.lock().host_reports();
             for report in reports {
-                self.push_urgent(report.into(), Origin::Nobody);
+                self.push_urgent(report.into(), Origin::Hosts);
             }
         }
     }
