@@ -323,7 +323,7 @@ pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
     {
         let detail = match takes_grants() {
             true => {
-                "the token is limited to some tenants or queues and was granted no collection; use a token with --for-collection"
+                "a token that is limited to some tenants or queues cannot manage manifests unless it names a collection; create one with --for-collection"
             }
             false => {
                 "this request applies to the whole cluster; use a token that is not limited to some tenants or queues"

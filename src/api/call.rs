@@ -328,7 +328,7 @@ fn if_none_match(request: &Request) -> Result<(), Error> {
         None | Some("*") => Ok(()),
         Some(_) => Err(Error::parameter(
             "header:if-none-match",
-            "only * is supported, which creates the object only if it does not exist",
+            "must be *, which means that the object must not exist yet",
         )),
     }
 }

@@ -315,7 +315,9 @@ impl Api {
             Ok(reached) => reached.map(drop).map_err(Error::from),
             Err(_) => Err(Error::new(
                 Code::IndexNotReached,
-                format!("this node has not applied index {index} within 10 s"),
+                format!(
+                    "this node did not catch up to log index {index} within 10 s; retry, or ask another node"
+                ),
             )),
         }
     }
@@ -384,7 +386,9 @@ impl Api {
             Some(id) if id == status.id && is_cut_off => {
                 "this node was the leader but cannot reach a majority of the nodes"
             }
-            Some(id) if id == status.id => "this node is becoming the leader",
+            Some(id) if id == status.id => {
+                "this node is still becoming the leader; retry in a moment"
+            }
             Some(_) => "the leader is changing",
             None => "no leader has been elected",
         };

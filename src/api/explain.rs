@@ -214,11 +214,11 @@ fn shut_by(gate: &str, what: &str, pause: &PauseInfo, is_told: bool) -> wire::Ex
 fn braked(gate: Gate, what: &str, brake: &Brake, at: Timestamp) -> wire::ExplainedGate {
     let how = match (brake.state(), brake.rate()) {
         (BrakeState::Opening, Some(rate)) => format!(
-            "is reopening, and allows {} executions per second",
+            "is letting jobs through again, at most {} executions per second",
             rate.count
         ),
         _ if brake.spec.is_manual => "was engaged by hand".to_owned(),
-        _ => "is engaged until a trial execution succeeds".to_owned(),
+        _ => "is engaged, and blocks jobs until a trial execution succeeds".to_owned(),
     };
     let detail = format!(
         "the circuit breaker of {what} {how}; the next execution can start at {}",

@@ -186,7 +186,8 @@ impl Api {
             Some(Some(worker)) => worker.check_channel(tenant, channel),
             Some(None) if self.lacks_channel_senders() => vec![Warning {
                 code: "no_http_worker".to_owned(),
-                detail: "no node delivers to channels; set http_calls.enabled = true".to_owned(),
+                detail: "no node sends notifications to channels; set http_calls.enabled = true"
+                    .to_owned(),
             }],
             _ => Vec::new(),
         }
@@ -239,6 +240,6 @@ fn lacks_request(template: &JobTemplate) -> Option<Warning> {
     let is_bare = template.kind.as_str() == http_job::KIND && template.payload.is_empty();
     is_bare.then(|| Warning {
         code: "not_an_http_job".to_owned(),
-        detail: "http: is missing, so this waits for a worker of your own that handles the kind http-call".to_owned(),
+        detail: "the job has the kind http-call but no `http` field, so it waits for a worker of your own that handles that kind".to_owned(),
     })
 }

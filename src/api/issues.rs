@@ -104,7 +104,12 @@ impl Issues {
     /// As [`Issues::finish`].
     pub fn finish_with<T>(self, made: Option<T>) -> Result<T, Error> {
         self.finish()?;
-        made.ok_or_else(|| Error::new(Code::Internal, "a field passed validation but has no value"))
+        made.ok_or_else(|| {
+            Error::new(
+                Code::Internal,
+                "internal error: a field passed validation but has no value",
+            )
+        })
     }
 
     /// `value`, noted when outside `bound`.

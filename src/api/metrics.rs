@@ -37,47 +37,47 @@ punctual_leader::metrics! {
             "Unix time of the schedule's last success, or 0 if it has none. Covers the first 500 schedules by tenant and name; for others, use the notification `not_succeeded_within`.";
         OldestReady: Gauge "oldest_ready_age_seconds" Seconds ["queue"]
             "How long the oldest ready execution has been waiting for a worker, by queue."
-            => "Page if it is longer than your jobs can wait. `punctual queue explain QUEUE` shows whether the cause is a pause, a limit or too few workers.";
+            => "Alert if this age is longer than your jobs can wait. `punctual queue explain QUEUE` shows whether the cause is a pause, a limit or too few workers.";
         HasLeader: Gauge "raft_has_leader" Count []
             "1 if this node knows a leader."
-            => "Page on 0 for 10 s: no schedule fires and no write is accepted. A majority of the nodes must be running and connected.";
+            => "Alert if the value is 0 for 10 s: no schedule fires and no write is accepted. A majority of the nodes must be running and connected.";
         IsLeader: Gauge "raft_is_leader" Count []
             "1 if this node is the leader.";
         Running: Gauge "raft_running" Count []
             "1 while Raft is running in this process."
-            => "Page on 0: the node has dropped out of the cluster. Its log says why.";
+            => "Alert if the value is 0: the node has dropped out of the cluster. Its log says why.";
         FreeBytes: Gauge "data_dir_free_bytes" Bytes []
             "Free space on the disk of the data directory."
-            => "Page below 10% or 5 GiB. Below `disk_reserve` the leader rejects new work, and a node with a full disk waits for space.";
+            => "Alert if less than 10% of the disk or 5 GiB is free. Below `disk_reserve` the leader rejects new work, and a node with a full disk waits for space.";
         MemberLag: Gauge "raft_member_lag_entries" Count ["node"]
-            "Log entries that a member is behind the leader. Only the leader reports it."
-            => "Page if it grows for minutes: the member is down, disconnected or too slow, and one more failure may stop the cluster.";
+            "How many log entries a member is behind the leader. Only the leader reports it."
+            => "Alert if this lag grows for minutes: the member is down, disconnected or too slow, and one more failure may stop the cluster.";
         ClockAhead: Gauge "peer_clock_ahead_seconds" Seconds ["node"]
             "How far a member's wall clock is ahead of this node's. Negative if it is behind."
-            => "Page beyond 0.5 s in either direction (`max_clock_skew`). Check time synchronisation on the node that differs.";
+            => "Alert if the clocks differ by more than 0.5 s (`max_clock_skew`). Check time synchronisation on the node that differs.";
         StateDiffers: Gauge "peer_state_differs" Count ["node"]
             "1 if a member's state hash differs from this node's. Absent until both have hashed the same log index."
-            => "Page on 1. A node whose state differs from the majority's stops itself; replace it. If no node stops, there is no majority: compare the nodes with `punctual store verify --peer`.";
+            => "Alert if the value is 1. A node whose data differs from the majority's exits; replace that node. If no majority agrees, no node exits; then compare the nodes with `punctual store verify --peer`.";
         CertificateLeft: Gauge "certificate_left_seconds" Seconds []
             "Time until the first of this node's certificates expires. Negative after expiry, and absent without TLS."
-            => "Page below 1,209,600 (two weeks). Replace the certificate file; no restart is needed.";
+            => "Alert if less than two weeks (1,209,600 seconds) remain. Replace the certificate file; no restart is needed.";
         BackupAge: Gauge "backup_age_seconds" Seconds []
             "Age of the last good scheduled backup. Absent without `backup.schedule`, and before the first backup."
-            => "Page if it is longer than the schedule's interval plus the time that a backup takes. `punctual status` shows the cause.";
+            => "Alert if the last backup is older than the backup interval plus the time that a backup takes. `punctual status` shows the cause.";
         BackupFailing: Gauge "backup_failing" Count []
             "1 if the latest scheduled backup failed."
-            => "Check it if it stays 1. The leader retries every 5 minutes, and `punctual status` shows the error.";
+            => "If the value stays 1, backups keep failing. The leader retries every 5 minutes, and `punctual status` shows the error.";
         LogBytes: Gauge "raft_log_bytes" Bytes []
             "Size of this node's log."
-            => "It should level off near `snapshot.log_bytes` plus `snapshot.log_tail_bytes`. If it keeps growing, snapshots are failing; check the node's log.";
+            => "The log's size should level off near `snapshot.log_bytes` plus `snapshot.log_tail_bytes`. If it keeps growing, snapshots are failing; check the node's log.";
         SnapshotAge: Gauge "raft_snapshot_age_seconds" Seconds []
             "Time since this process took or received its last snapshot. Absent before the first."
-            => "Check it when `punctual_raft_log_bytes` grows. An idle cluster takes no snapshots.";
+            => "Check this metric when `punctual_raft_log_bytes` grows. An idle cluster takes no snapshots.";
         QuorumAckAge: Gauge "raft_quorum_ack_age_seconds" Seconds []
             "Time since a majority last confirmed this leader. 0 on other nodes.";
         Refusals: Counter "http_refusals_total" Count ["code"]
             "Requests that this node rejected, by error code."
-            => "Page on `internal`. The codes `overloaded`, `too_many_requests` and `quota_exceeded` mean that clients are being slowed down.";
+            => "Alert on errors with the code `internal`. The codes `overloaded`, `too_many_requests` and `quota_exceeded` mean that clients are being slowed down.";
         Denied: Counter "access_denied_total" Count []
             "Requests that this node denied because the token was missing, invalid or not permitted."
             => "If it grows, `punctual audit list --object access` shows who was denied.";
@@ -91,7 +91,7 @@ punctual_leader::metrics! {
             "Running plus ready executions, for scaling workers. Executions that are blocked by a pause, or by `max_leased` of the queue or tenant, are not counted.";
         Brakes: Gauge "brakes" Count ["scope" "state"]
             "Circuit breakers, by scope and state (`released`, `engaged` or `opening`)."
-            => "Page if one is engaged for longer than your jobs can wait: a service that they need is down. `punctual brake list` shows which.";
+            => "Alert if a circuit breaker is engaged for longer than your jobs can wait: a service that they need is down. `punctual brake list` shows which.";
         Schedules: Gauge "schedules" Count []
             "Schedules, including completed ones.";
         Tenants: Gauge "tenants" Count []

@@ -300,13 +300,13 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
         out.push((
             "Prefer",
             "`return=representation`: each accepted item's result also contains the execution. With \
-             `return=representation; compact`, an item may have `like_previous` instead, which is cheaper.",
+             `return=representation; compact`, the response is shorter: an execution that differs from the previous one only in id and revision is replaced by `like_previous: true`.",
         ));
     }
     if route.conditional {
         out.push((
             "If-Match",
-            "Proceed only if the object has this ETag, or with `*` if it exists; otherwise 412.",
+            "The request fails with 412 unless the object has this ETag. `*` matches any object that exists.",
         ));
         if matches!(route.method, "PUT") {
             out.push((

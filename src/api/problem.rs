@@ -66,7 +66,7 @@ codes! {
     MethodNotAllowed: "method_not_allowed", 405, false, "The resource does not support the method.";
     TenantNotFound: "tenant_not_found", 404, false, "The tenant does not exist.";
     QueueNotFound: "queue_not_found", 404, false, "The queue does not exist.";
-    KeyNotFound: "key_not_found", 404, false, "The concurrency key has no limits and no work.";
+    KeyNotFound: "key_not_found", 404, false, "The concurrency key does not exist: it has no limits and no jobs.";
     ScheduleNotFound: "schedule_not_found", 404, false, "The schedule does not exist.";
     CalendarNotFound: "calendar_not_found", 404, false, "The calendar does not exist.";
     ChannelNotFound: "channel_not_found", 404, false, "The channel does not exist.";
@@ -86,7 +86,7 @@ codes! {
     Overlap: "overlap", 409, false, "The schedule's previous execution has not finished.";
     DependencyNotFound: "dependency_not_found", 422, false, "A dependency of the execution does not exist.";
     DependencyUnmet: "dependency_unmet", 409, false, "A dependency of the execution did not end with the required result.";
-    ScheduleCycle: "schedule_cycle", 422, false, "The schedule would run after itself.";
+    ScheduleCycle: "schedule_cycle", 422, false, "The schedules would wait for each other in a cycle.";
     BatchClosed: "batch_closed", 409, false, "The batch's state does not allow this change.";
     CalendarInUse: "calendar_in_use", 409, false, "The calendar is used by a schedule.";
     ScheduleCompleted: "schedule_completed", 409, false, "The schedule is completed.";
@@ -99,7 +99,7 @@ codes! {
     ResourceBusy: "resource_busy", 409, false, "The resource's state at its provider does not allow this change.";
     BaseMoved: "base_moved", 409, false, "A resource has changed since the plan was made.";
     PlanHashMismatch: "plan_hash_mismatch", 409, false, "The hash does not match the plan.";
-    PlanEnded: "plan_ended", 409, false, "The plan is applied, expired or incomplete.";
+    PlanEnded: "plan_ended", 409, false, "The plan cannot be used: it was already applied, has expired or is incomplete.";
     PlanRejected: "plan_rejected", 409, false, "The plan was rejected.";
     ApprovalRequired: "approval_required", 409, false, "The plan needs more approvals.";
     ApprovalSelf: "approval_self", 403, false, "The author of a plan may not approve it.";

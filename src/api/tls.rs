@@ -87,7 +87,7 @@ impl CertificateFiles {
                 let both = peers::mutual(certified, certificates(path, text)?);
                 let path = path.display();
                 let (server, client) = both.map_err(|error| {
-                    format!("{certificate} must be signed by an authority in {path}, for servers and for clients: {error}")
+                    format!("{certificate} must be signed by an authority in {path}, and be valid for both server and client authentication: {error}")
                 })?;
                 (server, Some(Arc::new(client).into()))
             }

@@ -193,7 +193,7 @@ impl Unverified {
 impl Drop for Unverified {
     fn drop(&mut self) {
         if let Some(Err(fault)) = self.0.as_deref().map(remove) {
-            tracing::warn!(%fault, "an unverified backup cannot be deleted");
+            tracing::warn!(%fault, "failed to delete an unfinished or unverified backup");
         }
     }
 }

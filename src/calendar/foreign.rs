@@ -42,15 +42,15 @@ notations! {
     RandomRange: "a range with ~ (a random value) is not supported",
         "write H(0-30), which picks one stable value from the schedule's id";
     /// `Mon *-*-* 09:00`, `hourly`.
-    OnCalendar: "this is a systemd OnCalendar expression",
-        "write the same times as cron fields, for hourly @hourly or 0 * * * *";
+    OnCalendar: "systemd OnCalendar expressions are not supported",
+        "write the same times as a cron expression, such as 0 * * * * for every hour";
     /// `L-3W`.
-    NearestToLast: "the weekday nearest to a day before the last is not supported",
+    NearestToLast: "L-n cannot be combined with W (nearest weekday)",
         "write LW for the last weekday, or nW for a fixed day";
     /// `EXRULE`.
-    ExRule: "EXRULE was dropped from RFC 5545", "list the dates in EXDATE or exclude_dates";
+    ExRule: "EXRULE is not supported, because RFC 5545 dropped it", "list the dates in EXDATE or exclude_dates";
     /// `BYEASTER`, `RSCALE`, `SKIP`.
-    RruleExtension: "BYEASTER, RSCALE and SKIP are extensions of RFC 5545",
+    RruleExtension: "the extensions BYEASTER, RSCALE and SKIP are not supported",
         "use the rule parts of RFC 5545 itself";
 }
 

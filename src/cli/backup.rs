@@ -61,7 +61,7 @@ pub(super) struct Restore {
     /// Restore for a node that will be started with --dev.
     #[arg(long)]
     dev: bool,
-    /// Data directory to create, if the node will also be started with this flag. It must be empty or absent.
+    /// Data directory to create. It must be empty or absent. Pass the same flag when you start the node.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }

@@ -67,7 +67,7 @@ pub(super) struct Days {
     /// Free-text description.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Show which schedules would move without changing anything.
+    /// Change nothing, and show the schedules whose next run would change.
     #[arg(long)]
     dry_run: bool,
 }

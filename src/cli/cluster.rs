@@ -241,7 +241,7 @@ fn clock_shown(cluster: &Cluster) -> String {
         ),
         true => match clock.corrected_at {
             Some(at) => format!(
-                "confirmed; last corrected at {at} ({:+} ms in total)",
+                "confirmed; the clock was last corrected at {at} (all corrections total {:+} ms)",
                 clock.corrected_ms
             ),
             None => "confirmed".to_owned(),

@@ -91,7 +91,7 @@ fn show(found: &Comparison, output: &Output) {
     }
     if !found.complete && found.refused_there.is_none() {
         output.note(
-            "the rule fires too often to compare the whole year; use --after to continue from that point",
+            "the rule fires too often to compare the whole year; use --after to compare a later period",
         );
     }
     if let Some(rule) = &found.rule_as_there {

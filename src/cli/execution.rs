@@ -118,7 +118,7 @@ Examples:
 pub(super) struct Submit {
     #[command(flatten)]
     job: JobArgs,
-    /// Replace the execution with this unique key that has not started. If one is running, this one runs after it.
+    /// If an execution with the same unique key is still waiting, replace it. If one is running, run after it.
     #[arg(long, requires = "unique_key", conflicts_with = "on_conflict")]
     keep_latest: bool,
     /// Wait for the execution to finish (5m unless given as --wait=1h). Exits with 0 only if it succeeded.

@@ -282,7 +282,7 @@ fn dead_letters(stats: &punctual_wire::DeadLetterStats) -> String {
         .map(|max| format!("at most {max} for each tenant"));
     let removed = stats.last_removed_at.map(|at| {
         let (expired, dropped, at) = (stats.expired, stats.dropped, shown(Some(at)));
-        format!("{expired} expired and {dropped} were deleted to stay within the limit, most recently at {at}")
+        format!("{expired} dead letters expired and {dropped} were deleted to stay within the limit, most recently at {at}")
     });
     Vec::from_iter(limit.into_iter().chain(removed)).join("; ")
 }

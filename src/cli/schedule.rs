@@ -111,7 +111,7 @@ pub(super) enum Verb {
 pub(super) struct Resume {
     /// Schedule name.
     schedule: String,
-    /// Which runs missed during the pause to start: none, latest or all.
+    /// Catch up on the runs that were missed during the pause: none, latest or all.
     #[arg(long, value_name = "WHAT", value_parser = word::<CatchUp>)]
     catch_up: Option<CatchUp>,
     /// Maximum number of missed runs to start.

@@ -225,7 +225,7 @@ fn show_indexed(indexed: &IndexedLabels, output: &Output) {
     }
     for label in &indexed.labels {
         output.line(&match indexed.building.contains(label) {
-            true => format!("{label}: existing executions are being indexed"),
+            true => format!("{label}: still building the index for existing executions"),
             false => format!("{label}: indexed"),
         });
     }

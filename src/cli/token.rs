@@ -55,10 +55,10 @@ pub(super) struct Create {
     /// Limit the token to this queue, or to a prefix ending in * (default: all queues). Repeatable.
     #[arg(long = "for-queue", value_name = "NAME")]
     queues: Vec<String>,
-    /// With --for-tenant: allow plans and drift in this collection, or in a prefix ending in *. Repeatable.
+    /// With --for-tenant: let the token manage this collection of manifests. A name that ends in * is a prefix. Repeatable.
     #[arg(long = "for-collection", value_name = "NAME")]
     collections: Vec<String>,
-    /// With --for-collection: allow jobs at this provider, or at a prefix ending in *. Repeatable.
+    /// With --for-collection: let the token manage jobs at this provider. A name that ends in * is a prefix. Repeatable.
     #[arg(long = "for-provider", value_name = "NAME")]
     providers: Vec<String>,
     /// Allow reading payloads, results, progress and errors.

@@ -35,7 +35,7 @@ pub(super) struct Run {
     /// Queue to take jobs from. Repeat it in order of preference, or give '*' alone for all queues.
     #[arg(long = "queue", short, required = true, value_name = "QUEUE")]
     queues: Vec<String>,
-    /// Number of commands to run at once (default: 1, or 100 with --run-payload-commands to match cron).
+    /// Number of commands to run at once. The default is 1, or 100 with --run-payload-commands.
     #[arg(
         long,
         default_value_t = 1,
@@ -78,8 +78,8 @@ pub(super) struct Run {
     /// Run HTTP jobs, as created with `--post` and `--get`. See docs/reference/workers.md.
     #[arg(long, conflicts_with_all = ["command", "shell", "run_payload_commands", "kinds"])]
     http: bool,
-    /// Host that HTTP jobs may contact, such as api.example.com or '*.example.com' (default: any host, for the tenant
-    /// `default` only). Repeatable.
+    /// Host that HTTP jobs may contact, such as api.example.com or '*.example.com'. Without it, the tenant `default`
+    /// may contact any host, and other tenants none. Repeatable.
     #[arg(long = "allow", requires = "http", conflicts_with_all = ["command", "run_payload_commands"], value_name = "HOST")]
     allowed: Vec<String>,
     /// Allow only public addresses, not loopback or private networks.

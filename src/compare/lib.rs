@@ -137,7 +137,7 @@ reasons! {
         "a clock change repeats this time of day: Punctual keeps firing at the usual interval; the cron crate pauses during \
          the repeated hour";
     StartsAtOnce = "starts_at_once",
-        "while a clock change repeats an hour, the cron crate returns a time in the past, so the job starts again and again";
+        "while a clock change repeats an hour, the cron crate returns a time in the past, so a program that uses the crate starts its job again and again";
     YearsEnd = "years_end", "the cron crate does not fire after the year 2100";
     ZoneData = "zone_data", "the time zone data in chrono-tz is older than Punctual's, and has a different offset for this time";
 }

@@ -67,7 +67,7 @@ impl BackupConfig {
         if self.keep == 0 && self.command.is_empty() {
             add(
                 "backup.keep",
-                "would delete every backup; raise it, or set backup.command",
+                "would delete every backup; keep at least one, or set backup.command to store them elsewhere",
             );
         }
     }

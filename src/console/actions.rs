@@ -157,7 +157,7 @@ const DELAY: Field = field(
 const CANCEL_MODE: Field = field(
     "/mode",
     "If an execution is running",
-    "By default, it ends when its worker has stopped it.",
+    "By default, the worker is asked to stop the job, and the execution ends once it has stopped.",
     Kind::Choice(&["request", "now"]),
 );
 

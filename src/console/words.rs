@@ -26,7 +26,10 @@ pub(crate) fn reason(id: &str) -> String {
             ("parent_failed", "a parent did not succeed"),
             ("parent_not_failed", "no parent failed"),
             ("parent_skipped", "a parent was skipped"),
-            ("parent_missing", "a parent had no run at this time"),
+            (
+                "parent_missing",
+                "a parent schedule had no run for this scheduled time",
+            ),
         ],
     )
 }

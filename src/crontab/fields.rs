@@ -202,8 +202,7 @@ fn longer(fields: &[&str], dialect: Dialect) -> Result<Time, String> {
         && (month_day.starts_with('*') || weekday.starts_with('*'))
     {
         return Err(format!(
-            "restricts both days (of the month and of the week) and uses a step of *, which schedulers interpret in different \
-             ways; list the days instead of {}",
+            "sets both the day of the month and the day of the week, one of them with */n. Schedulers disagree on what that means; list the days instead of {}",
             if month_day.starts_with('*') {
                 month_day
             } else {
@@ -312,8 +311,7 @@ impl Field {
             return step.to_owned();
         }
         time.notes.push(format!(
-            "{}: {item:?} does not mean every {step}: the step restarts at the beginning of the field, so only the first \
-             value matches",
+            "{}: {item:?} does not mean every {step}: the step is larger than the field's range, so only the first value matches",
             self.name
         ));
         self.size.to_string()

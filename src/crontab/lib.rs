@@ -183,7 +183,7 @@ impl Plan {
             job.user = owner.map(str::to_owned);
         }
         if self.jobs.iter().any(|job| job.user.is_none()) {
-            let note = "has no user column, so a worker runs the commands as its own user, and the packaged worker service rejects them; \
+            let note = "has no user column, so the commands would run as the worker's own user, which the worker service of the Debian package does not allow; \
                 name the user with --user";
             self.notes.push(note.into());
         }

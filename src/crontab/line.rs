@@ -114,8 +114,7 @@ fn why_refused(setting: Setting<'_>) -> Option<String> {
     let (_, rest) = split_word(value);
     (holds_job(value) || holds_job(rest)).then(|| {
         format!(
-            "sets {name} to the whole rest of the line, so cron never runs the job in it; put {name}= on a line of its own \
-             above the job, or quote the value if it really is one"
+            "sets {name} to the whole rest of the line, so cron runs no job here; put {name}= on a line of its own above the job, or quote the text if it is meant as a value"
         )
     })
 }

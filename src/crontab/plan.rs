@@ -44,7 +44,7 @@ pub fn plan(file: &[u8], options: &Options<'_>, check: &Check<'_>) -> Plan {
             .note("the file begins with a byte order mark, which cron cannot read; it was removed");
     }
     if body.split(|b| *b == b'\n').any(|l| l.ends_with(b"\r")) {
-        reader.note("lines end with a carriage return, which cron would pass on; it was removed");
+        reader.note("the lines end with carriage returns, which were removed; cron would have made them part of the commands");
     }
     if !body.is_empty() && !body.ends_with(b"\n") {
         reader.note(
@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
         self.env.insert(name.to_owned(), value.to_owned());
         match name {
             "MAILTO" | "MAILFROM" => self.note(
-                "MAILTO sends nothing unless the worker has --mail-with; the end of a command's output is kept with the attempt",
+                "MAILTO sends nothing unless the worker has --mail-with; without mail, read a command's output with `punctual execution logs`",
             ),
             "SHELL" if !value.starts_with('/') || value.contains(BLANKS) => self.note(
                 "SHELL= is not just the path of a program, so cron cannot start any of the commands below it",
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
             _ => {}
         }
         if value.contains('$') && name != "MAILTO" {
-            self.note("$NAME in a setting is not expanded, as under cron");
+            self.note("$NAME in a setting is not expanded; cron does not expand it either");
         }
         Ok(())
     }

@@ -265,7 +265,7 @@ fn target(node: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Objec
         .to_string()
         .contains("<aws.scheduler.")
     {
-        entry.notes.push("<aws.scheduler.…> stays in the payload as it is; the worker has to fill it in from its lease".into());
+        entry.notes.push("<aws.scheduler.…> stays in the payload as it is; your worker must replace it, for example with the job's id or scheduled time".into());
     }
     let age = format!("{age}s");
     entry.schedule["retry"] = json!({"max_attempts": retries + 1, "max_elapsed": age});

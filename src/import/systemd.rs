@@ -169,7 +169,7 @@ impl Timer<'_> {
                     .any(|k| key.starts_with(k)) =>
             {
                 return Err(format!(
-                    "{key}= decides whether the timer is active, which Punctual does not support; move it to the service"
+                    "{key}= puts a condition on the timer, and Punctual does not support such conditions; move it to the service"
                 ));
             }
             "Install"
@@ -204,15 +204,17 @@ impl Timer<'_> {
         match key {
             "Persistent" => self.persistent = boolean(value)?,
             "RandomizedDelaySec" => self.jitter = span(value)?,
-            "Unit" if self.unit.is_some() => instead("systemd uses only the first one"),
+            "Unit" if self.unit.is_some() => instead("systemd uses only the first Unit= line"),
             "Unit" => self.unit = Some(value.to_owned()),
-            "AccuracySec" => instead("each run starts at the beginning of this window"),
-            "RemainAfterElapse" => instead("a completed schedule stays for on_completed.keep_for"),
-            "FixedRandomDelay" if boolean(value)? => instead(
-                "Punctual delays within the same window, but picks a new delay for each run",
+            "AccuracySec" => instead("each run starts at its exact scheduled time"),
+            "RemainAfterElapse" => instead(
+                "the schedule's field on_completed.keep_for sets how long it is kept after its last run",
             ),
+            "FixedRandomDelay" if boolean(value)? => {
+                instead("Punctual picks a new random delay for each run, up to RandomizedDelaySec")
+            }
             "WakeSystem" | "OnClockChange" | "OnTimezoneChange" if boolean(value)? => {
-                return Err("only the local machine can do this; leave this timer with systemd, or remove the line".into());
+                return Err("Punctual cannot wake a machine or react to changes of its clock; leave this timer with systemd, or remove the line".into());
             }
             "FixedRandomDelay" | "WakeSystem" | "OnClockChange" | "OnTimezoneChange"
             | "DeferReactivation" => drop(boolean(value)?),

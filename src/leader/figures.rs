@@ -38,7 +38,7 @@ crate::metrics! {
             "Finished executions, by final state and reason."
             => "Alert on the state `dead_lettered`: a job failed permanently. `punctual execution dead-letters` shows the errors.";
         TenantFinished: Counter "tenant_executions_finished_total" Count ["queue" "tenant" "state"]
-            "Finished executions, by tenant. Beyond 200 pairs of queue and tenant, the rest are counted together.";
+            "Finished executions, by tenant. Only the first 200 combinations of queue and tenant are counted separately.";
         AttemptsEnded: Counter "attempts_ended_total" Count ["queue" "outcome"]
             "Finished attempts, by outcome."
             => "Many `lease_expired` mean that workers die or renew too late. Many `undelivered` mean that workers disconnect before their claim returns.";
@@ -50,25 +50,25 @@ crate::metrics! {
         ParentSkips: Counter "occurrences_skipped_by_parents_total" Count []
             "Scheduled times that did not run because a parent schedule did not end as required.";
         BatchesFinished: Counter "batches_finished_total" Count []
-            "Batches that ended, including runs on every host.";
+            "Batches that ended, including those of schedules with `each: host`.";
         HostsMissed: Counter "hosts_missed_total" Count []
-            "Hosts that did not start their part of a run on every host in time."
+            "Number of times that a host did not start its job in time, for schedules with `each: host`."
             => "The host's worker is down. Start it, or retire the host.";
         HostsRejected: Counter "hosts_rejected_total" Count []
             "Times that a host was not recorded because the limit `hosts` was reached."
-            => "Alert on any increase: runs on every host leave these hosts out. Retire hosts that no longer exist.";
+            => "Alert on any increase: schedules with `each: host` do not run on the hosts over the limit. Retire hosts that no longer exist.";
         Removed: Counter "executions_removed_total" Count ["queue" "state"]
             "Finished executions deleted at the end of their retention."
-            => "The state `dead_lettered` means that failed jobs were deleted. Replay them sooner, or extend the retention.";
+            => "A count with the label value `dead_lettered` means that dead letters were deleted. Replay them sooner, or extend the retention.";
         PruningBacklog: Gauge "history_pruning_backlog_seconds" Seconds []
-            "How long the history that the leader is pruning has been past its retention; 0 when pruning has caught up."
-            => "Above 10 minutes and growing: executions finish faster than they are pruned, so the disk fills. Check disk and CPU load.";
+            "How far the deletion of expired history is behind; 0 when pruning has caught up."
+            => "If this delay is above 10 minutes and growing, executions finish faster than they are pruned, so the disk fills. Check disk and CPU load.";
         Lateness: Histogram "lateness_seconds" Seconds ["queue" "tenant"]
             "Time from an execution's due time to its first lease."
-            => "If it is high while `punctual_leader_claims_waiting` is 0, add workers.";
+            => "If this value is high while `punctual_leader_claims_waiting` is 0, add workers.";
         ClaimsWaiting: Gauge "leader_claims_waiting" Count []
             "Claims that are waiting for work."
-            => "Alert if it is 0 for minutes while `punctual_oldest_ready_age_seconds` grows: no worker is asking for work.";
+            => "Alert if this value is 0 for minutes while `punctual_oldest_ready_age_seconds` grows: no worker is asking for work.";
         Fired: Counter "occurrences_fired_total" Count []
             "Scheduled runs that were fired, each of which created an execution.";
         Granted: Counter "leases_granted_total" Count []
@@ -77,7 +77,7 @@ crate::metrics! {
             "Leases that the leader proposed but did not grant, because the execution or its limits changed in the meantime.";
         LeaseLost: Counter "lease_lost_total" Count []
             "Reports and renewals for a lease that had already ended."
-            => "Each one is a job that may run twice. If they continue, use longer leases or renew earlier.";
+            => "Each such report means that a job may run twice. If the count keeps rising, use longer leases or renew earlier.";
         Processed: Counter "executions_due_total" Count []
             "Executions that reached their due time, the end of a backoff, or a deadline.";
         Superseded: Counter "plans_superseded_total" Count []
@@ -88,7 +88,7 @@ crate::metrics! {
             "Commands in the log entries that this node proposed.";
         Offices: Counter "leader_offices_total" Count []
             "Times that this node became leader."
-            => "More than a few per hour point to network problems or disk stalls.";
+            => "More than a few leader changes per hour point to network problems or disk stalls.";
         Renewals: Counter "leader_office_renewals_total" Count []
             "Times that the leader extended all leases after a stall.";
         ClockJumps: Counter "clock_jumps_total" Count []
@@ -102,15 +102,15 @@ crate::metrics! {
         DueBacklog: Gauge "leader_due_backlog" Count []
             "Due occurrences and executions that are waiting to be written to the log.";
         DueHeld: Gauge "leader_due_entries" Count []
-            "Timers for the next minutes that the leader holds in memory.";
+            "Number of timers in the leader's memory, which holds those that are due in the next minutes.";
         DueSpilled: Gauge "leader_due_spills" Count []
-            "Tenants whose upcoming timers do not all fit in the leader's memory. A tenant is counted once for each time range that overflows.";
+            "Tenants whose upcoming timers do not all fit in the leader's memory. A tenant can be counted more than once.";
         LeasesWatched: Gauge "leader_leases_watched" Count []
             "Leases that the leader is watching for expiry.";
         LineItems: Gauge "leader_ready_items" Count []
             "Ready executions cached in the leader's memory.";
         Lines: Gauge "leader_ready_lines" Count []
-            "Ready queues in the leader's memory, one per queue and tenant.";
+            "Number of lists of ready jobs in the leader's memory. Each tenant has one list in each queue that it uses.";
         LineRows: Counter "leader_ready_rows_read_total" Count []
             "Ready executions that the leader read from the store.";
         ClockBehind: Gauge "leader_clock_behind_seconds" Seconds []

@@ -62,7 +62,7 @@ pub(super) fn raise(
             Some(parcel)
         }
         Err(why) => {
-            tracing::error!("the feature level cannot be raised: {why}");
+            tracing::error!("cannot enable the features of the new version: {why}");
             None
         }
     }

@@ -61,7 +61,7 @@ pub(super) fn outlast(error: &dyn Display) {
     if let Some(why) = restart.filter(|_| error.to_string().contains("No space left on device")) {
         tracing::error!(%error, "the disk is full: this node is suspended, and resumes automatically when there is free space");
         let error = own_command().env(WAITS, why).exec();
-        tracing::error!(%error, "cannot wait for free disk space");
+        tracing::error!(%error, "the node exits, because it failed to restart itself to wait for free disk space");
     }
 }
 

@@ -194,13 +194,13 @@ impl Grant {
         }
         if self.tenants.is_none() && !self.collections.is_empty() {
             return Err(
-                "without tenants, all collections are allowed; add tenants, or omit collections"
+                "`collections` has no effect without `tenants`; add tenants, or omit collections"
                     .into(),
             );
         }
         if self.collections.is_empty() && !self.providers.is_empty() {
             return Err(
-                "providers can be used only in a granted collection; add collections".into(),
+                "`providers` has no effect without `collections`; add collections, or omit providers".into(),
             );
         }
         let granted = [&self.collections, &self.providers]

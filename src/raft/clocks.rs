@@ -79,7 +79,7 @@ impl Clocks {
             if said.differs == Some(true) && before != Some(true) {
                 tracing::error!(
                     node = said.node,
-                    "the other node's state differs from this node's: replace the node that stops, or compare them with `punctual store verify --peer`"
+                    "the other node's data differs from this node's. A node that disagrees with the majority exits and must be replaced. To compare nodes, run `punctual store verify --peer`"
                 );
             }
         }

@@ -213,7 +213,9 @@ async fn promote<R: NodeRuntime>(shared: &Shared<R>, id: u64) -> Result<(), Memb
         return Ok(());
     }
     if !status.members.learners.contains_key(&id) {
-        let why = format!("node {id} is not a learner");
+        let why = format!(
+            "node {id} cannot become a voter, because it is not a learner (a non-voting member)"
+        );
         return Err(MembershipError::Refused(why));
     }
     let needed = status.committed.unwrap_or(0);

@@ -32,7 +32,9 @@ pub struct Invitation {
 /// Keeps an invitation that is meant for this node's `node_id`.
 pub(super) fn receive<R: NodeRuntime>(shared: &Shared<R>, invitation: Invitation) -> Reply {
     if name_of(invitation.voter) != name_of(shared.id) {
-        return Reply::Failed("this node has a different node_id".into());
+        return Reply::Failed(
+            "this node cannot replace that voter, because it has a different node_id".into(),
+        );
     }
     *shared.invitation.lock() = Some(invitation);
     Reply::Invited

@@ -137,9 +137,7 @@ async fn adopt_copy<R: NodeRuntime>(shared: &Shared<R>) -> Result<(), Fault> {
     }
     if !other_voters(shared).is_empty() {
         tracing::warn!(
-            "this data directory is a copy, so the node waits until all other voters have confirmed that it is up to date. If \
-             the copy was made after this node last ran and a voter is permanently gone, delete the file `remembered` in it \
-             and start again"
+            "this data directory is a copy, so the node waits until all other voters have confirmed that it is up to date. A voter that is gone for good cannot confirm that. If you are sure that this node has not run since the copy was made, delete the file `remembered` in the data directory and start again"
         );
         ask_all(shared, other_voters).await;
         // A crash costs them up to a minute of what they remember. A leader that they elect without this node has every entry.

@@ -113,7 +113,9 @@ pub(super) async fn step<R: NodeRuntime>(
     };
     if id == name {
         // This id may have voted before. The node draws a new one when a member recognises its name.
-        return Ok(Progress::Waits(format!("voter {old} has node_id {name}")));
+        return Ok(Progress::Waits(format!(
+            "waiting for a new Raft id, because voter {old} has node_id {name} too"
+        )));
     }
     if answers(shared, old, at).await && !planted("living_name_taken") {
         // A learner that stops would keep the feature level from rising.
@@ -127,7 +129,9 @@ pub(super) async fn step<R: NodeRuntime>(
         remove(shared, other).await?;
     }
     let waits = if is_heard(shared, old) {
-        format!("node {old} was still responding a moment ago")
+        format!(
+            "the replacement is waiting, because the old node {old} was still responding a moment ago"
+        )
     } else if !members.learners.contains_key(&id) {
         add_learner(shared, id, address).await?;
         tracing::warn!(

@@ -52,7 +52,7 @@ impl Api {
                 Ok(Some(Target { queue, add }))
             }
             None if by.is_some() => Err(invalid(
-                "is valid only with the parameter batch; add that, or remove added_by".into(),
+                "is valid only together with the parameter `batch`; add `batch`, or remove `added_by`".into(),
             )),
             None => Ok(None),
         }

@@ -42,7 +42,8 @@ impl Patch {
     /// `malformed_json`; `invalid_request` with places in the merged document, which has the patch's own.
     pub fn onto(&self, schedule: &wire::FullSchedule) -> Result<wire::FullSchedule, Error> {
         let base = serde_json::to_vec(schedule).map_err(|e| {
-            let detail = format!("a schedule does not serialise: {e}");
+            let detail =
+                format!("internal error: the stored schedule cannot be converted to JSON: {e}");
             Error::new(Code::Internal, detail)
         })?;
         let merged = body::merge_patch(&base, &self.text)?;

@@ -62,7 +62,7 @@ pub(super) fn never_runs(kind: ProviderType, cron: &str) -> Option<String> {
     items(cron).find_map(|(range, _)| {
         let (from, to) = ends(range).filter(|(from, to)| from > to)?;
         let fix = match to == 0 && range.to_ascii_lowercase().ends_with("sun") {
-            true => format!("sun means 0, so write {from}-7"),
+            true => format!("a range cannot end in sun, which is day 0; write {from}-7"),
             false => "write two ascending ranges, separated by a comma".to_owned(),
         };
         let provider = kind.as_str();

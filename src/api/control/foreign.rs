@@ -119,7 +119,7 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
                 "{what} has no time zone setting for a job; write the cron expression in the provider's time zone, {HERE}"
             ),
             other if !required.contains(&other) && Some(other) != optional => format!(
-                "{what} has only the fields {}; remove this one, {HERE}",
+                "{what} does not have this field, only {}; remove it, {HERE}",
                 required.join(", ")
             ),
             "cron" if !is_line(value) || !value.as_str().is_some_and(is_classic) => {

@@ -378,7 +378,7 @@ fn advice(row: &Reconciliation, operation: &wire::ResourceOperation) -> Option<S
                 )
             }
             (_, Some(BlockedBy::DueTime), _) if runs::is_soaking(row) => {
-                "the move keeps the old job, disabled, until a run of the new job succeeds: check the new job and its worker, or run `punctual resource undo`".to_owned()
+                "the move cannot finish until a run of the new job succeeds: check the new job and its worker, or go back to the old job with `punctual resource undo`".to_owned()
             }
             _ if row.operation.blocked == Some(BlockedBy::Paused) => {
                 "the resource is paused: run `punctual resource resume`".to_owned()

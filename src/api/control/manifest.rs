@@ -197,7 +197,7 @@ impl Checker {
             issues.add(
                 &at.key("orphan"),
                 "invalid",
-                "is not valid for a policy or a provider, which cannot exist without a manifest; remove it",
+                "is not valid for a policy or a provider, because these are always deleted with their manifest; remove this field",
             );
         }
         let has_tenant = matches!(

@@ -65,7 +65,7 @@ fn check_not_rejected(plans: &[ChangePlan]) -> Result<(), Error> {
         Some(plan) => {
             let id = plan_id(&plan.frozen.hash);
             let detail = format!(
-                "these changes include those of plan {id}: {}",
+                "this plan is blocked because it repeats the changes of plan {id}: {}",
                 shown::rejection(plan)
             );
             Err(Error::new(Code::PlanRejected, detail))
@@ -125,7 +125,7 @@ fn next_of_waves(registry: Registry<'_>, plan: &ChangePlan) -> Result<Next, Erro
             && (failed.len() > waves.max_failures as usize || failed.len() == count)
         {
             let why = format!(
-                "{} of {count} changes failed at their providers, such as {example} (policy {policy}, rule waves)",
+                "{} of {count} changes failed at their providers, such as {example} (more than policy {policy} allows in `waves`)",
                 failed.len()
             );
             return Ok(Next::Stop(plan.frozen.hash.clone(), why));

@@ -205,7 +205,7 @@ pub(super) fn at_provider(row: &Reconciliation, sees_payloads: bool) -> Option<F
         false => Finding {
             health: NOT_RUNNING,
             problem: format!("{provider} has no record of the run that was due at {at}"),
-            fix: "check that its scheduler is running and logs runs, and that the provider's time_zone is right".to_owned(),
+            fix: "check that the external scheduler is running and records its runs, and that the provider's time_zone is right".to_owned(),
         },
     })
 }

@@ -120,7 +120,8 @@ impl Api {
             false => None,
         };
         let Some(is_waiting) = is_waiting else {
-            let detail = "no provider has this queue; apply a manifest of kind Provider";
+            let detail =
+                "this queue does not belong to a provider; apply a manifest of kind Provider";
             return Err(Error::new(Code::ResourceNotFound, detail));
         };
         if !is_waiting {

@@ -161,7 +161,7 @@ pub(super) fn refused(objection: Objection) -> Error {
         Objection::Foreign(name, owner) => (
             Code::ManagedByManifest,
             format!(
-                "{name} belongs to the collection {owner}; change it in that collection, or release it from there first: apply it with `orphan: true`, then remove its manifest and apply with --prune"
+                "{name} belongs to the collection {owner}; change the resource in that collection. To move it to another collection, first apply its manifest with `orphan: true`, then delete that manifest and apply with --prune"
             ),
         ),
         Objection::Unmanaged(name) => (
@@ -227,7 +227,7 @@ impl From<ControlRefusal> for Error {
             ControlRefusal::Busy(why) => Self::new(Code::ResourceBusy, why),
             ControlRefusal::NotAtProvider => Self::new(
                 Code::ResourceBusy,
-                "the resource is not at an external provider; change its manifest, or apply the manifest again",
+                "this action works only for jobs at an external provider; to change or repair other resources, apply their manifest",
             ),
             ControlRefusal::OwnPlan => Self::new(
                 Code::ApprovalSelf,

@@ -20,7 +20,7 @@ pub fn spec(issues: &mut Issues, scope: &BrakeScope, wire: wire::Brake) -> Optio
     });
     if holds_its_notices {
         let detail = format!(
-            "the circuit breaker would block its own notifications; give them another {}",
+            "this circuit breaker would also block the notifications about itself; send those with another {}",
             scope.noun()
         );
         issues.add(&place.key(scope.noun()), "contradiction", detail);

@@ -89,7 +89,7 @@ pub fn each(issues: &mut Issues, at: &At<'_>, body: &wire::FullSchedule) -> Opti
     }
     let requires = body.base.requires.as_ref();
     if requires.is_some_and(|labels| labels.contains_key(host::LABEL)) {
-        let detail = "cannot be combined with each, which sets it for every host; select hosts by another label, such as role";
+        let detail = "cannot be combined with the field `each`, which assigns one job to every host; select hosts by another label, such as role";
         issues.add(
             &at.key("requires").key(host::LABEL),
             "contradiction",

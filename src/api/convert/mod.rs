@@ -80,7 +80,7 @@ pub fn worker(issues: &mut Issues, at: &At<'_>, text: &str) -> Option<WorkerId> 
 fn fits_address(issues: &mut Issues, at: &At<'_>, text: &str) {
     if matches!(text, "." | "..") {
         let detail = format!(
-            "is {text:?}, which HTTP clients remove from URLs even when it is percent-encoded; add another character"
+            "is {text:?}, which HTTP clients remove from URLs even when it is percent-encoded; choose a name that is not just one or two dots"
         );
         issues.add(at, "invalid", detail);
     }

@@ -102,8 +102,7 @@ pub fn asked(
             let detail = "the event recovered is sent only after a notification about a problem; also list an event such as failed";
             issues.add(&at.key("on"), "contradiction", detail);
         } else if teller == Teller::Submission && !has_channels {
-            let detail =
-                "a one-off job can report recovered only to channels; add one, or remove the event";
+            let detail = "for a one-off job, the event `recovered` needs a channel; add a channel, or remove the event";
             issues.add(&at.key("on"), "contradiction", detail);
         }
     }

@@ -231,7 +231,7 @@ fn waits_for(row: &Operation) -> Option<wire::OperationObstacle> {
     Some(wire::OperationObstacle {
         code: "executions_open".to_owned(),
         detail: format!(
-            "{open} of the operation's executions are open, and it continues when {when}; check that a worker serves their queue"
+            "the operation is waiting: {open} of its executions are open, and it continues when {when}; check that a worker serves their queue"
         ),
     })
 }

@@ -49,7 +49,7 @@ impl Sight<'_> {
         let prefers = execution.template.prefers.as_ref()?;
         let until = execution.line_at?.plus(prefers.wait);
         let detail = format!(
-            "it is reserved until {} for a worker with the labels that it prefers",
+            "the execution is reserved until {} for a worker that has its preferred labels",
             until.shown()
         );
         (self.now < until).then(|| shut_until("worker", detail, until))
@@ -111,8 +111,8 @@ impl Sight<'_> {
         }
         let others = match ahead {
             0 => String::new(),
-            1 => ", and one that waits before it".to_owned(),
-            n => format!(", and {n} that wait before it"),
+            1 => ", and one execution is ahead of this one".to_owned(),
+            n => format!(", and {n} executions are ahead of this one"),
         };
         let detail = format!(
             "schedule {name} runs one at a time: {} must end first{others}",

@@ -112,7 +112,7 @@ impl<'a> Crew<'a> {
         });
         if takers.is_empty() {
             return Some(format!(
-                "no worker of queue {queue} has a token for the execution's tenant"
+                "no worker of queue {queue} has an API token that allows the execution's tenant"
             ));
         }
         takers.retain(|w| !w.draining);

@@ -53,7 +53,7 @@ pub fn routes() -> Vec<Route> {
             "/v1/tenants/{tenant}/batches/{batch}:cancel",
             "cancelBatch",
             handler!(cancel),
-            "Cancels a batch and its unfinished members. It submits no further follow-up.",
+            "Cancels a batch and its unfinished members. Its `on_success`, `on_failure` and `on_end` jobs are not submitted.",
         )
         .may_take::<wire::Cancel>()
         .gives::<wire::Batch>(200, changed),
@@ -61,7 +61,7 @@ pub fn routes() -> Vec<Route> {
             "/v1/tenants/{tenant}/batches/{batch}:retry",
             "retryBatch",
             handler!(retry),
-            "Replays the failed members of a batch. A run on every host is retried as a new batch, without running the hosts that succeeded.",
+            "Replays the failed members of a batch. For a schedule with `each: host`, this creates a new batch that skips the hosts that succeeded.",
         )
         .adds_work()
         .gives::<wire::Batch>(200, "The batch in which the members run again."),

@@ -32,8 +32,7 @@ const TEST: &str = "/v1/tenants/{tenant}/channels/{channel}:test";
 const TEST_START: Millis = Millis::secs(10);
 /// How long a test waits in all. A delivery times out sooner than the rest of this.
 const TEST_WAIT: Millis = Millis::secs(28);
-const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that the tenant and the queue default \
- are not paused";
+const NOT_STARTED: &str = "no node picked up the test message; check that http_calls.enabled is true, and that neither the tenant nor the queue named default is paused";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -260,7 +259,7 @@ async fn wait_for_test(
         .await?;
     let found = api.replica.read().execution(row.tenant, id)?;
     let Some(execution) = found.as_ref().map(|found| found.execution()) else {
-        return Ok(Some("the test message was deleted".to_owned()));
+        return Ok(Some("the result of the test is unknown, because its execution was deleted; run the test again".to_owned()));
     };
     let error = execution.attempts.last().and_then(|attempt| {
         let error: wire::WorkerError = serde_json::from_slice(&attempt.error).ok()?;

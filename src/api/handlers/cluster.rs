@@ -90,7 +90,7 @@ fn members_and_log() -> Vec<Route> {
             "/v1/cluster:accept-clock",
             "acceptClock",
             handler!(accept_clock),
-            "Accepts the leader's current wall clock, and responds when cluster time follows it.",
+            "Accepts the leader's current wall clock, and responds once the cluster uses that time.",
         )
         .gives::<wire::LeaderClock>(200, "The clock."),
         Route::new(
@@ -407,7 +407,7 @@ async fn accept_clock(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         Ok(()) => Reply::json(200, &clock(&api)),
         Err(_) => Err(Error::new(
             Code::NoLeader,
-            "the clock changed again, or another node is now the leader; see `GET /v1/cluster`",
+            "the clock was not accepted, because it jumped again or another node became the leader; see `GET /v1/cluster`",
         )),
     }
 }

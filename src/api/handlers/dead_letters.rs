@@ -45,7 +45,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Deletes dead letters: up to 1,000 by id, or all that match.",
         ),
         Route::new("PUT", "/v1/queues/{queue}/dead-letter-limit", "putDeadLetterLimit", handler!(put_limit))
-            .says("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's stats show it.")
+            .says("queues", "Limits the number of dead letters in a queue; `{}` removes the limit. The queue's statistics show the current limit.")
             .writes()
             .needs(Right::Operate)
             .takes::<wire::DeadLetterLimit>()

@@ -36,7 +36,7 @@ pub(super) fn route() -> Route {
         )
         .reads()
         .narrows()
-        .param("start", "instant", "A time in the first minute of the forecast. Default: now.")
+        .param("start", "instant", "When the forecast starts, rounded down to a minute. Default: now.")
         .param("minutes", "integer", "Length of the forecast in minutes.")
         .param("tenant", "string", "Only schedules of this tenant.")
         .param("queue", "string", "Only schedules of this queue.")

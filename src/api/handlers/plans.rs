@@ -77,7 +77,7 @@ pub(super) fn routes() -> Vec<Route> {
         plans(write("/v1/plans", "createPlan", handler!(create), "Plans the changes that make a collection match its manifests, and checks them against policies."))
             .takes::<wire::CreatePlan>()
             .refuses(&[Code::AlreadyExists, Code::ManagedByManifest, Code::BaseMoved, Code::Pinned, Code::PruneGuard, Code::ResourceBusy, Code::PolicyMoved, Code::PlanRejected]),
-        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions. The versions that it replaces can then be applied again only with `unpin`."))
+        plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions. To apply a rolled-back change again later, a plan must set `unpin`."))
             .takes::<wire::CreateRollback>()
             .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
         plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that makes the job's current state at its provider the desired state."))
@@ -138,7 +138,7 @@ fn decisions() -> [Route; 4] {
             "/v1/plans/{plan}:reject",
             "rejectPlan",
             handler!(reject),
-            "Rejects a plan until it is reopened, also if its changes are planned again. Changes already applied are not undone.",
+            "Rejects a plan. New plans with the same changes are rejected too, until somebody reopens this one. Changes already applied are not undone.",
         )
         .needs(Right::Operate)
         .refuses(&[PlanNotFound, PlanHashMismatch, PlanEnded]),

@@ -45,14 +45,14 @@ pub(super) fn routes() -> Vec<Route> {
             "Used by a provider's worker to report all of the provider's jobs.",
         )
         .takes::<wire::ScanReport>()
-        .gives::<wire::ScanAnswer>(200, "The scan's result. The lease has ended."),
+        .gives::<wire::ScanAnswer>(200, "The report was accepted, which completes the worker's lease."),
         report(
             "/v1/queues/{queue}/scans:request",
             "requestScan",
             handler!(request_scan),
             "Used by a provider's worker to report that jobs have changed. Starts a scan, unless one is already waiting.",
         )
-        .gives_bare(204, "A scan is waiting for a worker.", "")
+        .gives_bare(204, "A scan is queued, and starts when a worker claims it.", "")
         .refuses(&[Code::ResourceNotFound]),
         Route::new(
             "POST",

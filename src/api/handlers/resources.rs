@@ -69,7 +69,7 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/policies",
             "listPolicies",
             handler!(policies),
-            "Lists policies, with versions that take effect later.",
+            "Lists policies, including versions that take effect later.",
         )
         .lists()
         .gives_page::<wire::PolicyVersion>("A page."),

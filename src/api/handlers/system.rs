@@ -105,7 +105,9 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     let is_left_out = api.consensus.is_left_out();
     let leader = match status.leader {
         Some(id) if is_left_out => {
-            format!("node {id} is no longer reachable, or this node is not a member")
+            format!(
+                "this node has lost contact with the leader, node {id}; check the network, and that this node is still a member"
+            )
         }
         Some(id) => format!("node {id} is the leader in term {}", status.term),
         None => format!("no leader is known in term {}", status.term),
@@ -115,7 +117,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         check(
             "recovered",
             status.recovered,
-            "the node has caught up to where it was before its last restart",
+            "the node has applied all log entries that it had before its last restart",
         ),
         check("leader", status.leader.is_some() && !is_left_out, leader),
         check("accepting", !api.is_stopping(), "the node is not stopping"),
@@ -125,7 +127,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         checks.push(check("state", false, detail));
     }
     if api.config.login == Login::Required {
-        let detail = "an admin token exists; a new cluster creates one as soon as its nodes have found each other";
+        let detail = "passes once an admin token exists; a new cluster creates one as soon as its nodes have found each other";
         checks.push(check("access", api.has_admin(), detail));
     }
     checks.extend(http_worker_check(&api));
@@ -142,7 +144,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
             ),
             true => match clock.corrected_at {
                 Some(at) => format!(
-                    "time follows the leader's wall clock, last set at {at} ({:+} ms in all)",
+                    "the cluster uses the leader's wall clock, which was last corrected at {at} (all corrections total {:+} ms)",
                     clock.corrected_ms
                 ),
                 None => "time follows the leader's wall clock".to_owned(),

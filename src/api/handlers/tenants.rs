@@ -349,7 +349,7 @@ async fn get_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         Some(shown) => Reply::json(200, &shown),
         None => Err(Error::new(
             Code::KeyNotFound,
-            "the key has no limits and no ready, leased or parked executions",
+            "no such key: a concurrency key exists only while it has limits, or executions that are running or waiting to run",
         )),
     }
 }

@@ -128,7 +128,7 @@ fn grant(issues: &mut Issues, grants: wire::TokenGrants, spec: &mut TokenSpec) {
         issues.add(
             &providers,
             "invalid",
-            "can be used only in a granted collection; add collections",
+            "needs the field `collections` too, because a token uses providers only through its collections",
         );
     }
 }
@@ -406,7 +406,11 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 fn own_token(call: &Call) -> Result<Arc<Token>, Error> {
-    let none = || unauthenticated("the request has no token to show or to derive a token from");
+    let none = || {
+        unauthenticated(
+            "this endpoint works on the caller's own token, but the request has no token",
+        )
+    };
     call.rights.token.clone().ok_or_else(none)
 }
 

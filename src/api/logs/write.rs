@@ -84,7 +84,7 @@ pub(crate) fn outputs(issues: &mut Issues, items: Vec<wire::LogItem>) -> Vec<Out
             issues.add(
                 &at.key("offset"),
                 "required",
-                "is required; a log starts at 0",
+                "is required; it counts the bytes of the log before this item, starting at 0",
             );
         }
         let offset = item.offset.unwrap_or(0);

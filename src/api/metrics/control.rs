@@ -32,7 +32,7 @@ punctual_leader::metrics! {
             "`punctual_drift_age_seconds` for each collection.";
         Unfinished: Gauge "plans_unfinished" Count ["collection"]
             "Plans that are partly applied and have made no progress for 10 seconds."
-            => "Finish them with `punctual apply --plan HASH`, or reject them.";
+            => "Finish these plans with `punctual apply --plan HASH`, or reject them.";
         Backlog: Gauge "steps_due" Count []
             "Changes to external jobs whose next step is due.";
         BacklogAge: Gauge "step_due_age_seconds" Seconds []
@@ -40,13 +40,13 @@ punctual_leader::metrics! {
             => "Alert above 15 minutes: a provider is down, paused or has no worker, or a policy blocks the step.";
         UnknownAge: Gauge "step_unknown_age_seconds" Seconds []
             "Age of the oldest request to a provider whose outcome is unknown."
-            => "Page above 5 minutes: the provider cannot be read, and a job may be in either state.";
+            => "Alert above 5 minutes: the provider cannot be read, so it is unknown whether a write took effect.";
         Awaiting: Gauge "plans_awaiting_approval" Count []
             "Plans that wait for approval.";
         ApprovalAge: Gauge "plan_approval_age_seconds" Seconds []
             "Age of the oldest plan that waits for approval.";
         Denials: Gauge "policy_denials" Count ["rule"]
-            "Current operations, and plans from the last hour, that a policy rule denies. Rules that deny nothing are absent.";
+            "How many current operations and plans from the last hour each policy rule denies. Rules that deny nothing are not listed.";
         Stale: Gauge "provider_stale" Count ["provider"]
             "1 if the provider's last scan was incomplete, or none was complete for three scan periods."
             => "While it is 1, changes to the provider's jobs may go undetected. `punctual provider list` says why.";

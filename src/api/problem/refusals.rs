@@ -140,7 +140,7 @@ fn overlaps(blocker: &ExecutionId) -> Error {
 }
 
 fn unmet(id: &ExecutionId) -> Error {
-    let why = "is listed in \"after\" but did not end as run_if requires; wait for it, or replay it first";
+    let why = "is listed in \"after\" but has not met run_if; replay that execution first, or wait if it is still open";
     blocked(Code::DependencyUnmet, id, why)
 }
 
@@ -266,7 +266,7 @@ fn quota_met(quota: Quota, limit: u64, current: u64) -> Error {
         ),
         _ => (
             scope,
-            format!("{name} of the {scope} is {limit}; {current} are in use"),
+            format!("the limit is reached: {name} of the {scope} is {limit}; {current} are in use"),
         ),
     };
     Error {

@@ -153,7 +153,7 @@ impl<S: AsyncRead + Unpin> Timed<S> {
                 // Its end could not be seen any more, and work would be granted to nobody.
                 return match waits {
                     true => Poll::Ready(Err(io::Error::other(
-                        "the client sent too much data while its previous request was still waiting",
+                        "closed the connection: the client sent too much data before it had the response to its previous request",
                     ))),
                     false => Poll::Pending,
                 };

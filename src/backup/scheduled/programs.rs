@@ -87,7 +87,7 @@ pub(super) async fn upload(
         .0
         .stdin
         .take()
-        .ok_or("backup.command has no standard input")?;
+        .ok_or("cannot write to the standard input of backup.command")?;
     let stdin = File::from(stdin.into_owned_fd().map_err(cannot_start)?);
     let writing = blocking(runtime, move || {
         let mut archive = tar::Builder::new(io::BufWriter::new(stdin));

@@ -189,7 +189,10 @@ impl Tally {
         let jobs = if self.added == 1 { "job" } else { "jobs" };
         let mut summary = format!("added {} {jobs} to batch {batch}", self.added);
         if self.existing > 0 {
-            summary += &format!("; {} already existed and did not join it", self.existing);
+            summary += &format!(
+                "; {} already existed and did not join the batch",
+                self.existing
+            );
         }
         if !self.rejected.is_empty() {
             summary += &format!("; {} rejected", self.rejected.len());

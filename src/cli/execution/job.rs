@@ -43,7 +43,7 @@ pub(crate) struct JobArgs {
     /// Required outcome of the --after executions: succeeded (default), failed or ended.
     #[arg(long, value_name = "END")]
     run_if: Option<String>,
-    /// What to do if their outcome differs: cancel (default) or dead_letter.
+    /// What happens to this job if its dependencies do not end as required: cancel (default) or dead_letter.
     #[arg(long, value_name = "POLICY")]
     otherwise: Option<String>,
     /// Priority from 0 (lowest) to 9 (highest).

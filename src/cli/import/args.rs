@@ -47,8 +47,8 @@ pub(crate) struct Files {
     /// Create the schedules. Without this flag, they are only shown.
     #[arg(long)]
     pub(super) apply: bool,
-    /// Source of the jobs, such as web1:/etc/crontab. Set it when the file belongs to another machine or user (default:
-    /// this machine and the file, or this user).
+    /// Name for the source of the jobs, such as web1:/etc/crontab. By default it is made from this machine's name and
+    /// the file or user. Set it if the file comes from another machine or user.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(super) origin: Option<String>,
     /// Delete previously imported schedules that are no longer in the source.

@@ -54,7 +54,7 @@ pub trait LeaseCalls: Send + Sync + 'static {
     fn append_logs(&self, _body: AppendLogs) -> BoxFuture<'_, Result<AppendLogsResult, Error>> {
         Box::pin(async {
             Err(Error::Settings(
-                "this LeaseCalls implementation does not support job logs".into(),
+                "job logs are not sent, because this worker's custom implementation of the LeaseCalls trait does not support them".into(),
             ))
         })
     }

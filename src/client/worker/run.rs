@@ -188,7 +188,7 @@ impl<H: Handler> Loop<H> {
             for held in self.prefetch.give_up() {
                 self.give_back(
                     &held,
-                    "the worker claimed this job in advance, but had no free slot to run it",
+                    "released for another worker: this worker claimed the job in advance, but had no free slot to run it",
                 );
             }
         }

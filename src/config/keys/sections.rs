@@ -251,7 +251,7 @@ pub(super) const KEYS: &[Key] = &[
         ..key(
             "http_calls.per_host",
             &[
-                "The number of slots that one host can use, so that a slow host cannot block the others.",
+                "The number of HTTP jobs that a node sends to one destination host at once, so that a slow host cannot block the others.",
             ],
         )
     },

@@ -75,19 +75,19 @@ pub(super) const NEW_SCHEDULE: &[Field] = &[
     field(
         "/each",
         "Run on",
-        "By default, one worker runs the job. Workers name their host with the label host.",
+        "By default, one worker runs the job. To run it once on every host, give each worker the label \"host\".",
         Kind::Choice(&["host"]),
     ),
     field(
         "/max_parallel",
         "Maximum hosts at a time",
-        "For a job on every host. No limit if empty.",
+        "How many hosts run the job at the same time. No limit if empty.",
         Kind::Number,
     ),
     field(
         "/max_failures",
         "Stop after failed hosts",
-        "No further host starts after this many have failed. No limit if empty.",
+        "Once this many hosts have failed, the remaining hosts are skipped. No limit if empty.",
         Kind::Number,
     ),
     text(

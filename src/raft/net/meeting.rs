@@ -56,7 +56,7 @@ impl Presence {
             (true, refused) => refused.to_listener(),
             // A caller with another secret hangs up, as does one that has waited too long.
             (false, _) => {
-                "the network is slow, or the other node has a different peer_secret, or only one of the two nodes has one"
+                "the handshake failed: the network is slow, or the other node has a different peer_secret or none"
             }
         };
         let (from, cluster) = (hello.from, &hello.cluster);

@@ -39,7 +39,10 @@ impl Check<'_> {
                 };
                 let id = join.run.join_name(&join.schedule);
                 if !self.is_armed((join.tenant, DueKind::Join, &id), join.due_key)? {
-                    self.problem(name, "the join has no due index entry");
+                    self.problem(
+                        name,
+                        "the chained run has no timer, so it would wait for ever",
+                    );
                 }
                 Ok(())
             }
@@ -138,7 +141,10 @@ impl Check<'_> {
         let batch: Option<JobBatch> = self.read(Family::Live, &keys::batch(run.tenant, &run.id))?;
         if batch.is_none_or(|batch| batch.ended_at.is_some()) {
             let name = || format!("execution {}/{}", run.tenant.0, run.id);
-            self.problem(name, "the run on every host has no open batch");
+            self.problem(
+                name,
+                "the execution should run on each host, but has no open batch",
+            );
         }
         Ok(())
     }
@@ -187,7 +193,7 @@ impl Check<'_> {
                 let parents = found.as_ref().and_then(|found| found.spec.rule.parents());
                 if parents.is_none_or(|(all, _)| !all.contains(&row.parent)) {
                     let name = || format!("followers of {}/{}", row.tenant.0, row.parent);
-                    self.problem(name, format!("{id} is listed, but does not run after it"));
+                    self.problem(name, format!("{id} is recorded as a child of this schedule, but does not name it as a parent"));
                 }
             }
         }

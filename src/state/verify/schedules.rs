@@ -169,10 +169,7 @@ impl Check<'_> {
                 name,
                 "the schedule will never fire, because it has no due index entry",
             ),
-            Some(_) if !wanted => self.problem(
-                name,
-                "the schedule has a due index entry, but nothing to wait for",
-            ),
+            Some(_) if !wanted => self.problem(name, "the schedule has a timer, but no next run"),
             Some(entry) if !self.has_due(&entry)? => {
                 self.problem(
                     name,
@@ -186,7 +183,7 @@ impl Check<'_> {
         {
             self.problem(
                 name,
-                format!("the due index entry of the schedule's alarm is missing: {entry:?}"),
+                format!("the timer for the schedule's not_succeeded_within notification is missing: {entry:?}"),
             );
         }
         Ok(())

@@ -44,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
             .param(
                 "schedule",
                 "string",
-                "Only the runs on every host of this schedule.",
+                "Only batches created by this schedule, which must have `each: host`.",
             )
             .param("label", "string", "`name=value`, or `name` for any value.")
             .param(

@@ -175,7 +175,7 @@ impl Consumer {
             Missed::Beyond(newest) if is_stale => (
                 Code::IndexNotReached,
                 format!(
-                    "this node has reached position {newest}, but the request asks for {position}"
+                    "this node is behind: it has reached position {newest}, but the request asks for {position}; retry, or ask another node"
                 ),
             ),
             Missed::Beyond(newest) => (

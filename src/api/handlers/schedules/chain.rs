@@ -26,14 +26,14 @@ pub(super) fn route() -> Route {
     Route::new("GET", "/v1/tenants/{tenant}/schedules/{schedule}/chain", "getChain", handler!(get))
         .says(
             "schedules",
-            "Shows the schedules that are chained with this one, and their states in one run. By default that is the latest run.",
+            "Shows this schedule with all schedules that run before or after it, and the state of each for one scheduled time (by default the latest).",
         )
         .reads()
         .param("nominal_at", "instant", "Show the run for this scheduled time.")
         .param(
             "execution",
             "string",
-            "Show the run that this execution belongs to. A manual run is found among each schedule's last ten.",
+            "Show the states for the run that includes this execution. For manual triggers, only each schedule's last ten are searched.",
         )
         .gives::<wire::Chain>(200, "The chain.")
         .refuses(&[Code::TenantNotFound, Code::ScheduleNotFound, Code::ExecutionNotFound])

@@ -140,7 +140,7 @@ async fn a_move_keeps_the_old_job_until_a_native_run_has_succeeded() {
     assert_eq!(site.jobs["a"]["enabled"], false);
     site.is("not_running").await;
     let action = site.health().await["action"].to_string();
-    assert!(action.contains("keeps the old job"), "{action}");
+    assert!(action.contains("the move cannot finish"), "{action}");
     site.run_native("complete").await;
     site.pass(35).await;
     assert!(site.jobs.is_empty());

@@ -26,7 +26,7 @@ impl HttpHandler {
             Ok(Err(why)) => warn("undeliverable", format!("url: cannot be delivered: {why}")),
             Err(_) => warn(
                 "undeliverable",
-                "url: cannot be delivered: its host or port is invalid".into(),
+                "url: the request cannot be sent, because the host or port is invalid".into(),
             ),
         }
         let mut filler = Filler::new(&self.secrets, tenant);
