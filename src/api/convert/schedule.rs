@@ -12,7 +12,7 @@ use crate::convert::{
 use crate::defaults;
 use crate::issues::{At, Issues};
 use punctual_base::ids::{Kind, QueueId, ScheduleId, TenantId};
-use punctual_base::time::Timestamp;
+use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::Compiled;
 use punctual_calendar::planner::local_ends;
 use punctual_model::execution::{Cause, ExecutionState};
@@ -43,10 +43,8 @@ pub fn definition(
     (tenant, id): (&TenantId, &ScheduleId),
     context: RuleContext<'_>,
 ) -> Option<Definition> {
-    let (after, each) = (
-        chain::after(issues, at, &body),
-        chain::each(issues, at, &body),
-    );
+    let after = chain::after(issues, at, &body);
+    let each = chain::each(issues, at, &body);
     let wire = body.base;
     let (named, owner) = (wire.schedule_id.as_deref(), wire.tenant.as_deref());
     same_as_path(issues, &at.key("schedule_id"), named, id.as_str());
@@ -80,13 +78,7 @@ pub fn definition(
     );
     let misfire = policy::misfire(issues, &at.key("misfire"), wire.misfire);
     let overlap = policy::overlap(issues, &at.key("overlap"), wire.overlap);
-    let completed = at.key("on_completed");
-    let keep_for = wire
-        .on_completed
-        .and_then(|c| c.keep_for)
-        .map_or(ScheduleSpec::KEEP_FOR, |v| {
-            issues.span(&completed.key("keep_for"), v, &limits::KEEP_FOR_MS)
-        });
+    let keep_for = keep_for(issues, &at.key("on_completed"), wire.on_completed.as_ref());
     let place = at.key("pause_after_failures");
     let pause_after_failures = wire
         .pause_after_failures
@@ -111,6 +103,13 @@ pub fn definition(
         },
         compiled,
     })
+}
+
+fn keep_for(issues: &mut Issues, at: &At<'_>, given: Option<&wire::OnCompleted>) -> Millis {
+    match given.and_then(|given| given.keep_for) {
+        Some(span) => issues.span(&at.key("keep_for"), span, &limits::KEEP_FOR_MS),
+        None => ScheduleSpec::KEEP_FOR,
+    }
 }
 
 /// The part of a schedule or submission that says what to run.

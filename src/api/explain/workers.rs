@@ -291,6 +291,6 @@ mod tests {
         assert!(told(&[told_off], "mail", &[], NOW).contains("is draining"));
         let mut foreign = one;
         foreign.takes.tenants = Some(BTreeSet::from([TenantNo(7)]));
-        assert!(told(&[foreign], "mail", &[], NOW).contains("its tenant"));
+        assert!(told(&[foreign], "mail", &[], NOW).contains("the execution's tenant"));
     }
 }

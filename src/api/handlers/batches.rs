@@ -22,7 +22,7 @@ const COLLECTION: &str = "/v1/tenants/{tenant}/batches";
 const STEER: &[Code] = &[Code::TenantNotFound, Code::BatchNotFound, Code::BatchClosed];
 
 #[must_use]
-pub fn routes() -> Vec<Route> {
+pub(super) fn routes() -> Vec<Route> {
     let write = |pattern, id, handler: Handler, summary| {
         Route::new("POST", pattern, id, handler)
             .says("batches", summary)

@@ -21,7 +21,7 @@ use punctual_model::host::{FORGET_AFTER, Host, HostWorker, RetireHost};
 use punctual_wire as wire;
 
 #[must_use]
-pub fn routes() -> Vec<Route> {
+pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new("GET", "/v1/tenants/{tenant}/hosts", "listHosts", handler!(list))
             .says("hosts", "Lists the known values of the worker label `host`, by name.")

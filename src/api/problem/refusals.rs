@@ -8,6 +8,8 @@ use punctual_model::batch::BatchState;
 use punctual_model::command::outcome::{Quota, Refusal};
 use punctual_model::execution::ExecutionState;
 
+const NO_TENANT: &str = "the tenant does not exist; create it with PUT /v1/tenants/{tenant}";
+const NO_OPERATION: &str = "the operation does not exist; finished operations are kept for 30 days";
 const NO_BATCH: &str = "the batch does not exist; a batch is kept for 14 days after it ends";
 
 impl From<Refusal> for Error {
@@ -34,10 +36,7 @@ impl From<Refusal> for Error {
             Refusal::ScheduleCycle { path } => return cycle(&path),
             Refusal::BatchClosed { state } => return closed(state),
             Refusal::BatchNotFound => (Code::BatchNotFound, NO_BATCH),
-            Refusal::TenantNotFound => (
-                Code::TenantNotFound,
-                "the tenant does not exist; create it with PUT /v1/tenants/{tenant}",
-            ),
+            Refusal::TenantNotFound => (Code::TenantNotFound, NO_TENANT),
             Refusal::QueueNotFound => (Code::QueueNotFound, "the queue does not exist"),
             Refusal::ScheduleNotFound => (Code::ScheduleNotFound, "the schedule does not exist"),
             Refusal::CalendarNotFound => (Code::CalendarNotFound, "the calendar does not exist"),
@@ -69,10 +68,7 @@ impl From<Refusal> for Error {
             ),
             Refusal::NotDeadLettered { state } => return not_dead(state),
             Refusal::AlreadyFinal { state } => return already_final(state),
-            Refusal::OperationNotFound => (
-                Code::OperationNotFound,
-                "the operation does not exist; finished operations are kept for 30 days",
-            ),
+            Refusal::OperationNotFound => (Code::OperationNotFound, NO_OPERATION),
             Refusal::OperationEnded => (
                 Code::OperationEnded,
                 "the operation has already ended; start a new one",

@@ -212,6 +212,10 @@ fn comparable(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(comparable),
         Value::Object(members) => {
+            // A sealed or cancelled batch may end before the response is written.
+            if members.contains_key("follow_ups") {
+                members.remove("state");
+            }
             members.retain(|name, value| match name.as_str() {
                 "revision" | "incarnation" | "upcoming" | "since" | "state_since" | "log_time"
                 | "figures" | "operation" | "sample" | "done" | "left" | "executions"

@@ -196,7 +196,7 @@ async fn a_default_that_is_an_object_is_told_in_words() {
     assert_eq!(retry["$ref"], "#/components/schemas/RetryPolicy");
     assert_eq!(
         retry["description"],
-        "The policy whose delays are asked for. Default: `{}`."
+        "The retry policy to preview. Default: `{}`."
     );
 }
 

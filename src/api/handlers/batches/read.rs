@@ -97,11 +97,7 @@ fn state_filter(
 ) -> Result<impl Fn(&str) -> bool + Send + use<>, Error> {
     let read = |word: &str| known.iter().copied().find(|state| *state == word);
     let wanted = words(query, "state", &known.join(", "), read)?;
-    Ok(move |state: &str| {
-        wanted
-            .as_ref()
-            .is_none_or(|all| all.iter().any(|one| *one == state))
-    })
+    Ok(move |state: &str| wanted.as_ref().is_none_or(|all| all.contains(&state)))
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

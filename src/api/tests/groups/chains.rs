@@ -175,7 +175,6 @@ async fn every_response_keeps_the_added_fields_and_can_be_written_back() {
 async fn invalid_definitions_get_an_error_that_names_the_fix() {
     let site = Site::new(3314).await;
     site.put("a", json!({"rule": {"every": "1d"}})).await;
-    site.put("b", json!({"after_schedules": ["a"]})).await;
     let daily = json!({"every": "1d"});
     for (body, pointer, words) in [
         (
@@ -232,6 +231,13 @@ async fn invalid_definitions_get_an_error_that_names_the_fix() {
             response.body
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cycle_and_the_backfill_of_a_child_are_rejected() {
+    let site = Site::new(3316).await;
+    site.put("a", json!({"rule": {"every": "1d"}})).await;
+    site.put("b", json!({"after_schedules": ["a"]})).await;
     for (name, parent, path) in [("a", "b", "a -> b -> a"), ("c", "c", "c -> c")] {
         let body = json!({"after_schedules": [parent]});
         let response = site

@@ -9,9 +9,8 @@ fn web(host: &str) -> Value {
     json!({"host": host, "role": "web"})
 }
 
-#[tokio::test(start_paused = true)]
-async fn an_absent_host_is_missed_then_retried_alone_and_can_be_retired() {
-    let site = Site::new(3330).await;
+async fn with_three_hosts(seed: u64) -> Site {
+    let site = Site::new(seed).await;
     for labels in [
         web("web-1"),
         web("web-2"),
@@ -20,12 +19,29 @@ async fn an_absent_host_is_missed_then_retried_alone_and_can_be_retired() {
         site.claim(labels).await;
     }
     site.settle().await;
+    site
+}
+
+#[tokio::test(start_paused = true)]
+async fn hosts_are_listed_and_retired() {
+    let site = with_three_hosts(3331).await;
     let hosts = site.items("hosts").await;
     assert_eq!(each(&hosts, "host"), ["db-1", "web-1", "web-2"]);
     assert_eq!(
         (&hosts[1]["labels"], &hosts[1]["queues"]),
         (&web("web-1"), &json!(["*"]))
     );
+    site.ask("DELETE", "hosts/web-2", Value::Null)
+        .await
+        .must(204);
+    assert_eq!(each(&site.items("hosts").await, "host"), ["db-1", "web-1"]);
+    let twice = site.ask("DELETE", "hosts/web-2", Value::Null).await;
+    assert_eq!(twice.must(404).code(), "host_not_found");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_host_is_missed_and_then_retried_alone() {
+    let site = with_three_hosts(3330).await;
     let schedule = json!({"rule": {"cron": "0 0 1 1 *"}, "each": "host", "requires": {"role": "web"}, "timeouts": {"start": "20s"}});
     site.put("rotate", schedule).await;
     site.put(
@@ -79,11 +95,5 @@ async fn an_absent_host_is_missed_then_retried_alone_and_can_be_retired() {
         .await;
     assert_eq!(each(&members, "state"), ["succeeded", "open"]);
 
-    site.ask("DELETE", "hosts/web-2", Value::Null)
-        .await
-        .must(204);
-    assert_eq!(each(&site.items("hosts").await, "host"), ["db-1", "web-1"]);
-    let twice = site.ask("DELETE", "hosts/web-2", Value::Null).await;
-    assert_eq!(twice.must(404).code(), "host_not_found");
     site.0.cluster.check();
 }

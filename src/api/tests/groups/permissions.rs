@@ -73,7 +73,7 @@ async fn batches_and_parents_in_other_queues_do_not_exist() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tenant_retires_only_its_own_hosts() {
     let admin = Person::admin().await;
     let (a, b) = (
@@ -84,7 +84,12 @@ async fn a_tenant_retires_only_its_own_hosts() {
         let claim = json!({"worker_id": host, "queues": ["default"], "wait_ms": 0, "labels": {"host": host}});
         who.ask("POST", "/v1/leases:claim", claim).await.must(200);
     }
-    admin.0.wait(punctual_base::time::Millis::secs(5));
+    // The leader records hosts in the background.
+    for _ in 0..5 {
+        admin.0.wait(punctual_base::time::Millis::secs(1));
+        admin.0.cluster.pass(1_000).await;
+        admin.0.settled().await;
+    }
     let hosts = "/v1/tenants/a-1/hosts";
     let listed = a.get(hosts).await;
     let listed = listed["items"].as_array().unwrap();
