@@ -33,13 +33,13 @@ type batcher struct {
 	client *Client
 
 	mu     sync.Mutex
-	queues map[string]*submitQueue // by path, while a request is in flight
+	queues map[string]*submitQueue // by path and query, while a request is in flight
 	// Set after a server rejected per-item keys. It may be upgraded, so batches are tried again later.
 	singlyUntil time.Time
 }
 
 type submitQueue struct {
-	path    string
+	key string
 	senders int
 	waiting list.List // of *submission
 	lastTry error
@@ -70,8 +70,13 @@ func (r *request) isMinimal() bool { return r.Header.Get("Prefer") == "return=mi
 
 // accepts reports whether a batch can express the request.
 func (b *batcher) accepts(r *request) bool {
-	if b == nil || r.Method != http.MethodPost || len(r.Query) > 0 || r.content == nil || !isSubmitPath(r.Path) {
+	if b == nil || r.Method != http.MethodPost || r.content == nil || !isSubmitPath(r.Path) {
 		return false
+	}
+	for name := range r.Query {
+		if name != "batch" && name != "added_by" {
+			return false
+		}
 	}
 	for name, values := range r.Header {
 		isPerItem := (name == "Idempotency-Key" || name == "Traceparent") && isPlainKey(values[0])
@@ -88,10 +93,11 @@ func (b *batcher) submit(ctx context.Context, r *request) ([]byte, error) {
 		b.mu.Unlock()
 		return b.client.send(ctx, r)
 	}
-	queue := b.queues[r.Path]
+	key := r.Path + "?" + r.Query.Encode()
+	queue := b.queues[key]
 	if queue == nil {
-		queue = &submitQueue{path: r.Path}
-		b.queues[r.Path] = queue
+		queue = &submitQueue{key: key}
+		b.queues[key] = queue
 	}
 	if queue.senders < inFlightMax {
 		queue.senders++
@@ -145,7 +151,7 @@ func (b *batcher) passTurn(queue *submitQueue) {
 	if batch != nil {
 		go b.sendBatch(queue, batch)
 	} else if queue.senders--; queue.senders == 0 {
-		delete(b.queues, queue.path)
+		delete(b.queues, queue.key)
 	}
 }
 
@@ -157,7 +163,7 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 		if batch = filter(batch, func(one *submission) bool { return one.ctx.Err() == nil }); batch == nil {
 			return
 		}
-		results, err := b.tryBatch(queue.path, batch)
+		results, err := b.tryBatch(batch)
 		var unavailable *UnavailableError
 		if errors.As(err, &unavailable) {
 			b.mu.Lock()
@@ -179,7 +185,7 @@ func (b *batcher) sendBatch(queue *submitQueue, batch []*submission) {
 	}
 }
 
-func (b *batcher) tryBatch(path string, batch []*submission) ([]batchResult, error) {
+func (b *batcher) tryBatch(batch []*submission) ([]batchResult, error) {
 	items, keys, header := make([]json.RawMessage, len(batch)), make([]string, len(batch)), http.Header{}
 	body, traceparents := map[string]any{"items": items, "idempotency_keys": keys}, make([]*string, len(batch))
 	for i, one := range batch {
@@ -195,7 +201,8 @@ func (b *batcher) tryBatch(path string, batch []*submission) ([]batchResult, err
 	if err != nil {
 		return nil, err
 	}
-	r := &request{Request: api.Request{Method: http.MethodPost, Path: path + ":batch", Header: header}, content: content}
+	r := &request{Request: batch[0].request.Request, content: content}
+	r.Path, r.Header = r.Path+":batch", header
 	var response struct{ Items []batchResult }
 	content, err = b.client.try(context.Background(), r, least(tryTimeMax, b.client.timeout))
 	err = decodeResponse(content, err, &response)

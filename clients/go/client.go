@@ -30,7 +30,7 @@ const (
 var expectedField = map[string]string{
 	"executions": "execution_id", "executions:batch": "items", "schedules": "rule", "schedules:batch": "items",
 	"leases:claim": "leases", "leases:log": "results", "leases:renew": "results", "leases:report": "results",
-	"sso:exchange": "secret",
+	"sso:exchange": "secret", "batches": "batch_id",
 }
 
 // RefusedError means that the server rejected the request. Code is stable, and Detail has the cause and the fix.
@@ -289,6 +289,9 @@ func (r *request) isExpected(status int, content []byte) bool {
 		field = expectedField[last]
 	} else if r.Method == http.MethodPut && strings.HasSuffix(parent, "/schedules/") {
 		field = "rule"
+	}
+	if strings.HasSuffix(parent, "/batches/") {
+		field = "batch_id"
 	}
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(content, &fields) != nil || fields == nil {

@@ -29,6 +29,7 @@ type Options struct {
 	IdempotencyKey string         // enqueueing again with this key within 24 hours returns the first execution
 	ExecutionID    string
 	After          []string // ids of executions that must succeed first
+	Batch *Batch // adds the job to this batch
 	Tenant         string
 	Traceparent    string // W3C trace context, which the handler finds in Job.Traceparent
 }
@@ -47,7 +48,7 @@ func (o Options) over(base Options) Options {
 	o.Labels, o.Requires = merged(base.Labels, o.Labels), merged(base.Requires, o.Requires)
 	o.UniqueKey, o.OnConflict = or(o.UniqueKey, base.UniqueKey), or(o.OnConflict, base.OnConflict)
 	o.IdempotencyKey, o.ExecutionID = or(o.IdempotencyKey, base.IdempotencyKey), or(o.ExecutionID, base.ExecutionID)
-	o.Traceparent = or(o.Traceparent, base.Traceparent)
+	o.Traceparent, o.Batch = or(o.Traceparent, base.Traceparent), or(o.Batch, base.Batch)
 	return o
 }
 
@@ -84,6 +85,12 @@ func (o Options) body(kind string, payload json.RawMessage) api.SubmitExecution 
 		body.Unique = &api.Unique{Key: o.UniqueKey, OnConflict: api.Ptr(or(o.OnConflict, api.OnConflictReturnExisting))}
 	}
 	return body
+}
+
+// bodyInOwnQueue always names the queue. The default would be the batch's queue, which the task's workers may not serve.
+func (o Options) bodyInOwnQueue(kind string, payload json.RawMessage) *api.SubmitExecution {
+	o.Queue = or(o.Queue, "default")
+	return api.Ptr(o.body(kind, payload))
 }
 
 // Span converts a duration for a field of package api. It is rounded to milliseconds, and a negative one becomes zero.
@@ -127,6 +134,9 @@ func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Ar
 	}
 	path := "/v1/tenants/" + url.PathEscape(handle.Tenant) + "/executions"
 	request := api.Request{Method: http.MethodPost, Path: path, Header: header, Body: t.defaults.body(t.name, payload)}
+	if batch := t.defaults.Batch; batch != nil {
+		request.Query, request.Body = batch.query(), t.defaults.bodyInOwnQueue(t.name, payload)
+	}
 	if err := client.Call(ctx, request, &response); err != nil {
 		return nil, err
 	}
@@ -136,7 +146,7 @@ func (t Task[Args, Result]) Enqueue(ctx context.Context, client *Client, args Ar
 
 // Handle returns the handle of an execution that was enqueued earlier.
 func (t Task[Args, Result]) Handle(client *Client, executionID string) *Handle[Result] {
-	return &Handle[Result]{ID: executionID, Tenant: or(t.defaults.Tenant, client.tenant), client: client}
+	return &Handle[Result]{ID: executionID, Tenant: or(t.defaults.Tenant, deref(t.defaults.Batch).Tenant, client.tenant), client: client}
 }
 
 // Register makes the worker run the task with this function. Call it before [Worker.Run].
@@ -150,6 +160,24 @@ func (t Task[Args, Result]) Register(worker *Worker, work func(ctx context.Conte
 		}
 		return work(ctx, job, args)
 	})
+}
+
+// ParentResult returns this task's result for a job that ran after it. The parent is a schedule id, or an execution id
+// from Options.After.
+func (t Task[Args, Result]) ParentResult(job *Job, parent string) (result Result, err error) {
+	for _, one := range job.Parents {
+		switch {
+		case deref(one.ScheduleID) != parent && one.ExecutionID != parent:
+		case deref(one.State) != api.ExecutionStateSucceeded:
+			state := or(string(deref(one.State)), "no longer in history")
+			return result, fmt.Errorf("punctual: %s %s has no result, because it is %s", t.name, one.ExecutionID, state)
+		case one.Truncated:
+			return result, fmt.Errorf("punctual: the results of the parents are too large together; get %s with Handle", one.ExecutionID)
+		default:
+			return decodeResult[Result](one.ExecutionID, one.Result)
+		}
+	}
+	return result, fmt.Errorf("punctual: job %s did not run after %s", job.ExecutionID, parent)
 }
 
 // ErrResultUnavailable means that a task succeeded, but its result was too large or was not JSON.
@@ -186,16 +214,7 @@ func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) 
 		case err != nil:
 			return result, err
 		case execution.State == api.ExecutionStateSucceeded:
-			var leftOut struct {
-				Is bool `json:"result_left_out"`
-			}
-			if json.Unmarshal(execution.Result, &leftOut) == nil && leftOut.Is {
-				return result, fmt.Errorf("%w: %s", ErrResultUnavailable, execution.Result)
-			}
-			if err = decode(execution.Result, &result); err != nil {
-				err = fmt.Errorf("punctual: the result of %s does not match %T: %w", h.ID, result, err)
-			}
-			return result, err
+			return decodeResult[Result](h.ID, execution.Result)
 		case execution.FinishedAt != nil:
 			var last struct{ Type, Message string }
 			for _, attempt := range execution.Attempts {
@@ -204,6 +223,19 @@ func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) 
 			return result, &TaskFailedError{execution, last.Type, last.Message}
 		}
 	}
+}
+
+func decodeResult[Result any](executionID string, stored json.RawMessage) (result Result, err error) {
+	var leftOut struct {
+		Is bool `json:"result_left_out"`
+	}
+	if json.Unmarshal(stored, &leftOut) == nil && leftOut.Is {
+		return result, fmt.Errorf("%w: %s", ErrResultUnavailable, stored)
+	}
+	if err = decode(stored, &result); err != nil {
+		err = fmt.Errorf("punctual: the result of %s does not match %T: %w", executionID, result, err)
+	}
+	return result, err
 }
 
 // Execution returns the execution as it is now, with its state, progress and attempts.

@@ -1,13 +1,15 @@
 """Periodic tasks: replicas, rolling deploys, pauses and pruning."""
 
+import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from datetime import date
 
 import pytest
-from conftest import PATIENCE, serving
+from conftest import PATIENCE, serving, until
 
 import punctual
-from punctual import _periodic
+from punctual import _periodic, testing
 
 
 @pytest.fixture
@@ -117,3 +119,57 @@ def test_somebody_elses_schedule_is_taken_over_only_by_force(version, client, qu
 def test_a_worker_with_an_invalid_rule_exits(version, queue):
     with pytest.raises(punctual.Refused, match=f"schedule {queue}.report: .*cron"):
         version(report="61 * * * *").run()
+
+
+def test_a_chain_is_written_parents_first_passes_results_on_and_runs_on_every_host(app, client, queue):
+    seen = []
+
+    @app.periodic(after=[f"{queue}.rotate"], run_if="ended")
+    def report() -> None:
+        seen.append(punctual.current_job().parents[0]["result"]["succeeded"])
+
+    @app.periodic("@yearly")
+    def extract() -> date:
+        return date(2030, 1, 2)
+
+    @app.periodic(after=[extract])
+    async def load() -> None:
+        seen.append(extract.parent_result())
+
+    @app.periodic(after=[load], each="host", max_parallel=1, max_failures=1)
+    def rotate() -> None:
+        seen.append(punctual.current_job().lease["host"])
+
+    assert list(app.sync_schedules()) == [f"{queue}.{name}" for name in ("extract", "load", "rotate", "report")]
+    assert set(app.sync_schedules().values()) == {"unchanged"}
+    assert client.get_schedule("default", f"{queue}.rotate")["max_parallel"] == 1
+    with serving(app.worker()):
+        until(lambda: any(queue in host["queues"] for host in client.list_hosts("default")["items"]))
+        client.trigger_schedule("default", f"{queue}.extract")
+        until(lambda: len(seen) == 3)
+    assert seen == [date(2030, 1, 2), socket.gethostname(), 1]
+
+
+def test_mistakes_with_parents_name_the_fix():
+    app = punctual.App(client=testing.FakeClient())
+    extract = app.periodic(after=["app.load"])(app.task(name="extract")(lambda: 1))
+    app.periodic(after=[extract])(app.task(name="load")(lambda: None))
+    with pytest.raises(punctual.Error, match=r"cycle: app\.\w+ -> app\.\w+ -> app"):
+        app.sync_schedules()
+    with pytest.raises(ValueError, match="plain, because it is not periodic"):
+        app.periodic(after=[app.task(name="plain")(lambda: None)])
+    with pytest.raises(TypeError, match="takes a list"):
+        app.periodic(after="app.load")
+
+    def result_with(*parents):
+        with testing.running(testing.make_job(parents=list(parents))):
+            return extract.parent_result()
+
+    assert result_with(testing.make_parent(extract, 5)) == 5
+    for parents, words in [
+        ([], "did not run after"),
+        ([testing.make_parent(extract, state="expired")], "because it is expired"),
+        ([{**testing.make_parent(extract), "truncated": True}], "too large"),
+    ]:
+        with pytest.raises(punctual.ResultUnavailable, match=words):
+            result_with(*parents)

@@ -1,11 +1,14 @@
 /** An app holds an application's tasks, periodic tasks, middleware and hooks, and runs a worker for them. */
+import { hostname } from "node:os";
+
+import { BatchHandle, creationOf, type BatchOptions } from "./batch.js";
 import { Client } from "./client.js";
 import { NotRetryable, type RunningHandler, type RunningJob } from "./job.js";
 import { scheduleOf, type JobOptions, type PeriodicOptions } from "./options.js";
 import { Schedules, type SyncOptions, type SyncOutcome } from "./periodic.js";
 import { validate, type StandardSchema } from "./schema.js";
 import type { ClientOptions } from "./settings.js";
-import { Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
+import { PeriodicTask, Task, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
 import { lazyHandlers, Worker, type SignalSource, type WorkerOptions } from "./worker.js";
 
 const TASK_NAME = /^[A-Za-z0-9][\w.:/-]{0,127}$/;
@@ -98,14 +101,7 @@ export class App {
   ): Task<never> {
     const [{ schema, ...defaults }, handler] =
       typeof second === "function" ? [{ schema: undefined }, second] : [second, third];
-    if (!TASK_NAME.test(name)) {
-      throw new TypeError(
-        `invalid task name "${name}": use up to 128 letters, digits and . _ - : /, starting with a letter or digit`,
-      );
-    }
-    if (this.#definitions.has(name))
-      throw new TypeError(`the task ${name} is already defined; task names must be unique in an app`);
-    this.#definitions.set(name, { queue: (defaults as JobOptions).queue ?? "default", schema, handler });
+    this.#define(name, { queue: (defaults as JobOptions).queue ?? "default", schema, handler });
     return new Task(this, name, defaults, schema);
   }
 
@@ -114,15 +110,33 @@ export class App {
     name: string,
     when: string | PeriodicOptions,
     handler: (job: TaskJob) => Result | Promise<Result>,
-  ): Task<void, Result> {
+  ): PeriodicTask<Result> {
     const options = typeof when === "string" ? { cron: when } : when;
     const id = this.#schedules.idOf(name);
     if (this.#schedules.declared.has(id))
       throw new TypeError(`two periodic tasks have the schedule id ${id}; rename ${name}`);
     const schedule = scheduleOf(name, options);
-    const task = this.task<void, Result>(name, options, (_, job) => handler(job));
+    this.#define(name, { queue: options.queue ?? "default", schema: undefined, handler: (_, job) => handler(job) });
     this.#schedules.declared.set(id, schedule);
-    return task;
+    // In `enqueue`, `after` names jobs and not schedules.
+    const defaults = { ...options, after: undefined };
+    return new PeriodicTask(this, name, defaults, id);
+  }
+
+  /** Creates an open batch. Add jobs with `task.enqueue(args, { batch })`, then call `batch.seal()`. */
+  async createBatch(options: BatchOptions = {}): Promise<BatchHandle> {
+    return this.batch((await this.client.createBatch(this.tenant, await creationOf(options))).batch_id);
+  }
+
+  /**
+   * The batch with this id, or the one that a job is a member or a follow-up of. With the handle from its own job, a running
+   * member can add to a sealed batch.
+   */
+  batch(source: string | TaskJob): BatchHandle {
+    if (typeof source === "string") return new BatchHandle(this.client, this.tenant, source);
+    const id = source.batch_id ?? source.batch?.batch_id;
+    if (!id) throw new TypeError(`job ${source.execution_id} is neither a member nor a follow-up of a batch`);
+    return new BatchHandle(this.client, source.tenant, id, source.execution_id);
   }
 
   use(middleware: Middleware): this {
@@ -200,6 +214,17 @@ export class App {
     this.#worker?.stop();
   }
 
+  #define(name: string, definition: Definition): void {
+    if (!TASK_NAME.test(name)) {
+      throw new TypeError(
+        `invalid task name "${name}": use up to 128 letters, digits and . _ - : /, starting with a letter or digit`,
+      );
+    }
+    if (this.#definitions.has(name))
+      throw new TypeError(`the task ${name} is already defined; task names must be unique in an app`);
+    this.#definitions.set(name, definition);
+  }
+
   #newWorker(options: RunOptions): Worker {
     const runnable = [...this.#definitions].filter(([, definition]) => definition.handler);
     if (runnable.length === 0)
@@ -210,8 +235,10 @@ export class App {
     lazyHandlers.set(handler, dispatch);
     const kinds = runnable.map(([name]) => name);
     const rotateQueues = options.rotateQueues ?? !options.queues;
+    const needsHost = [...this.#schedules.declared.values()].some((schedule) => schedule.each);
+    const labels = needsHost ? { host: hostname(), ...options.labels } : options.labels;
     return new Worker(
-      { ...options, slots: options.slots ?? 10, rotateQueues, queues, kinds, client: this.client },
+      { ...options, slots: options.slots ?? 10, labels, rotateQueues, queues, kinds, client: this.client },
       handler,
     );
   }

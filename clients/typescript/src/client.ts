@@ -9,7 +9,7 @@ import { encode, isObject } from "./json.js";
 import type { ClientOptions } from "./settings.js";
 import { connectionFor } from "./sso.js";
 
-const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions$/;
+const SUBMISSION_PATH = /^\/v1\/tenants\/[^/]+\/executions(?:$|\?batch=)/;
 /** Other keys could be read differently in a header and in a JSON body. */
 const PORTABLE_KEY = /^[!-~]+$/;
 
@@ -134,6 +134,7 @@ function isSubmissionPath(path: string): boolean {
 function requiredField(method: string, path: string): string | undefined {
   if (method === "PUT" && /\/schedules\/[^/]+$/.test(path)) return "rule";
   if (method !== "POST") return undefined;
+  if (/\/batches(\/[^/]+:(seal|cancel|retry))?$/.test(path)) return "batch_id";
   if (path.endsWith("/schedules")) return "rule";
   if (SUBMISSION_PATH.test(path)) return "execution_id";
   if (path.endsWith(":batch")) return "items";

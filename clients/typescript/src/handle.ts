@@ -22,12 +22,12 @@ export class JobFailed extends PunctualError {
   }
 }
 
-/** The job did not finish within the timeout of `result`. It is not cancelled. */
+/** The job or batch did not finish within the timeout of `result` or `wait`. It is not cancelled. */
 export class ResultTimeout extends PunctualError {
   override name = "ResultTimeout";
 }
 
-/** The job succeeded, but its result was too large or had no JSON form, so it was not stored. */
+/** The result was too large or had no JSON form, or it is that of a parent that did not succeed. */
 export class ResultUnavailable extends PunctualError {
   override name = "ResultUnavailable";
 }
@@ -56,7 +56,7 @@ export class JobHandle<Result = unknown> {
     for (;;) {
       const wait_ms = Math.ceil(Math.min(Math.max(deadline - performance.now(), 0), POLL_MS));
       const execution = await this.#client.call<Execution>("GET", path, { query: { wait_ms }, signal });
-      if (execution.state === "succeeded") return resultOf(execution) as Result;
+      if (execution.state === "succeeded") return resultOf(`${execution.kind} ${this.id}`, execution.result) as Result;
       // Unlike a list of final states, this also holds for a state that a later server adds.
       if (execution.finished_at) throw new JobFailed(execution);
       if (performance.now() >= deadline)
@@ -70,8 +70,8 @@ export class JobHandle<Result = unknown> {
   }
 }
 
-function resultOf({ kind, execution_id, result }: Execution): unknown {
+export function resultOf(job: string, result: Execution["result"]): unknown {
   if (result?.result_left_out !== true) return result;
   const reason = result.reason ?? `it has ${result.bytes} bytes, and the limit is ${result.max}`;
-  throw new ResultUnavailable(`${kind} ${execution_id} succeeded, but its result was not stored: ${reason}`);
+  throw new ResultUnavailable(`${job} succeeded, but its result was not stored: ${reason}`);
 }

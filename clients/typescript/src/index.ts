@@ -1,5 +1,6 @@
 /** Tasks, client and worker for Punctual, a distributed job scheduler. */
 export { App, type AppOptions, type RunOptions } from "./app.js";
+export { BatchHandle, type BatchOptions, type FollowUp } from "./batch.js";
 export * from "./calls.js";
 export { Client, pages, type RequestParts } from "./client.js";
 export { captureConsole, type ConsoleCapture } from "./console.js";
@@ -11,5 +12,5 @@ export type { Duration, EnqueueOptions, JobOptions, PeriodicOptions } from "./op
 export type { SyncOptions, SyncOutcome } from "./periodic.js";
 export { InvalidArguments, type SchemaIssue, type StandardSchema } from "./schema.js";
 export type { ClientOptions } from "./settings.js";
-export { Task, type Enqueueing, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
+export { PeriodicTask, Task, type Enqueueing, type Middleware, type TaskHandler, type TaskJob } from "./task.js";
 export { Worker, type WorkerOptions } from "./worker.js";

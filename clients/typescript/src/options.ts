@@ -1,5 +1,6 @@
 /** The options of tasks, and their translation into the fields of the HTTP API. */
-import type { OnConflict, RetryPolicy, Rule, Schedule, SubmitExecution } from "./calls.js";
+import type { BatchHandle } from "./batch.js";
+import type { OnConflict, RetryPolicy, Rule, RunIf, Schedule, SubmitExecution } from "./calls.js";
 
 /** Milliseconds, or a text such as "90s" or "1h30m". */
 export type Duration = number | string;
@@ -41,6 +42,8 @@ export interface EnqueueOptions extends JobOptions {
   id?: string;
   /** Jobs that must succeed first: their handles or ids. */
   after?: (string | { readonly id: string })[];
+  /** Adds the job to this batch. */
+  batch?: BatchHandle;
   /** W3C trace context. The job gets it as `traceparent`. */
   traceparent?: string;
 }
@@ -50,6 +53,16 @@ export interface PeriodicOptions extends JobOptions {
   cron?: string;
   /** A fixed interval, instead of `cron`. */
   every?: Duration;
+  /** Runs after these periodic tasks or schedule ids, instead of at times of its own. */
+  after?: (string | { readonly scheduleId: string })[];
+  /** How the parents must end: all "succeeded" (default), one "failed", or all "ended" in any way. */
+  runIf?: RunIf;
+  /** Runs once on every host that has a matching worker. */
+  each?: "host";
+  /** With `each`: how many hosts run at the same time. Default: all. */
+  maxParallel?: number;
+  /** With `each`: no further host starts after this many have failed. Default: no limit. */
+  maxFailures?: number;
   /** IANA name, such as "Europe/Berlin". Default: UTC. */
   timeZone?: string;
   /** Any other field of the rule, such as `jitter` or `calendars`. */
@@ -58,7 +71,7 @@ export interface PeriodicOptions extends JobOptions {
   schedule?: Pick<Schedule, "description" | "misfire" | "notify" | "overlap" | "pause_after_failures" | "prefers">;
 }
 
-function spanOf(option: string, duration: Duration | undefined): string | undefined {
+export function spanOf(option: string, duration: Duration | undefined): string | undefined {
   if (typeof duration !== "number") return duration;
   if (!Number.isFinite(duration))
     throw new RangeError(`${option} must be a finite number of milliseconds, not ${duration}`);
@@ -116,17 +129,22 @@ export function submissionOf(kind: string, payload: unknown, options: EnqueueOpt
 }
 
 export function scheduleOf(kind: string, options: PeriodicOptions): Schedule {
-  const { cron, every, timeZone, rule } = options;
-  if (cron === undefined && every === undefined && !rule)
-    throw new TypeError(`the periodic task ${kind} needs cron, every or rule`);
+  const { cron, every, timeZone, rule, after, ...jobOptions } = options;
+  if (cron === undefined && every === undefined && !rule && !after?.length)
+    throw new TypeError(`the periodic task ${kind} needs cron, every, rule or after`);
+  const after_schedules = after?.map((parent) => (typeof parent === "string" ? parent : parent.scheduleId));
+  if (after_schedules?.some((id) => !id))
+    throw new TypeError(`the periodic task ${kind} can only run after periodic tasks or schedule ids`);
   const { queue, priority, retry, timeouts, concurrency_key, labels, requires } = submissionOf(
     kind,
     undefined,
-    options,
+    jobOptions,
   );
   return {
     ...options.schedule,
     ...{ kind, payload: {}, queue, priority, retry, timeouts, concurrency_key, labels, requires },
+    ...{ after_schedules, run_if: options.runIf },
+    ...{ each: options.each, max_parallel: options.maxParallel, max_failures: options.maxFailures },
     rule: {
       ...rule,
       cron: cron ?? rule?.cron,

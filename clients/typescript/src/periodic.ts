@@ -52,7 +52,7 @@ export class Schedules {
 
   async sync(mode: Mode): Promise<Record<string, SyncOutcome>> {
     const outcomes: Record<string, SyncOutcome> = {};
-    for (const [id, schedule] of this.declared) {
+    for (const [id, schedule] of this.#parentsFirst()) {
       for (let attempt = 1; !outcomes[id]; attempt++) {
         try {
           outcomes[id] = await this.#write(id, schedule, mode);
@@ -99,6 +99,23 @@ export class Schedules {
       }
       await sleep(pause, undefined, { signal }).catch(() => undefined);
     }
+  }
+
+  /** The server rejects a schedule whose parent does not exist yet. */
+  #parentsFirst(): Map<string, Schedule> {
+    const sorted = new Map<string, Schedule>();
+    const visit = (id: string, path: string[]): void => {
+      const schedule = this.declared.get(id);
+      if (!schedule || sorted.has(id)) return;
+      if (path.includes(id)) {
+        const cycle = [...path.slice(path.indexOf(id)), id].join(" -> ");
+        throw new PunctualError(`the periodic tasks run after each other in a cycle: ${cycle}; remove one from after`);
+      }
+      for (const parent of schedule.after_schedules ?? []) visit(parent, [...path, id]);
+      sorted.set(id, schedule);
+    };
+    for (const id of this.declared.keys()) visit(id, []);
+    return sorted;
   }
 
   async #write(id: string, schedule: Schedule, mode: Mode): Promise<SyncOutcome> {

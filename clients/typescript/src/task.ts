@@ -1,7 +1,8 @@
 /** A task ties a name to its argument type, default options and handler. Middleware wraps its enqueues and runs. */
+import type { BatchHandle } from "./batch.js";
 import type { SubmitExecution } from "./calls.js";
 import { MINIMAL, submissionPath, type Client } from "./client.js";
-import { JobHandle } from "./handle.js";
+import { JobHandle, resultOf, ResultUnavailable } from "./handle.js";
 import type { RunningJob } from "./job.js";
 import { decode, encode, isObject } from "./json.js";
 import { submissionOf, withDefaults, type EnqueueOptions, type JobOptions } from "./options.js";
@@ -70,11 +71,22 @@ export class Task<Args = void, Result = unknown> {
     }
   }
 
-  async #enqueue(payload: unknown, options: EnqueueOptions | undefined): Promise<JobHandle<Result>> {
+  /** Returns the call without sending it, as a follow-up for `app.createBatch`. Middleware does not see it. */
+  async prepare(args: Args, options: JobOptions = {}): Promise<SubmitExecution> {
+    await this.#check(args ?? {});
+    return inOwnQueue(submissionOf(this.name, args ?? {}, withDefaults(this.#defaults, options)));
+  }
+
+  #check(payload: unknown): Promise<unknown> | undefined {
     if (!isObject(payload) || Array.isArray(payload))
       throw new TypeError(`the arguments of task ${this.name} must be an object`);
     // The worker validates what arrives as JSON, so that is checked here too.
-    if (this.#schema) await validate(this.name, this.#schema, decode(encode(payload)));
+    return this.#schema && validate(this.name, this.#schema, decode(encode(payload)));
+  }
+
+  async #enqueue(payload: unknown, options: EnqueueOptions | undefined): Promise<JobHandle<Result>> {
+    const checking = this.#check(payload);
+    if (checking) await checking;
     const enqueueing: Enqueueing = {
       task: this.name,
       submission: submissionOf(this.name, payload, options ? withDefaults(this.#defaults, options) : this.#defaults),
@@ -84,6 +96,7 @@ export class Task<Args = void, Result = unknown> {
     if (!options) this.#template ??= decode(encode({ ...enqueueing.submission, payload: {} })) as SubmitExecution;
     const from = (index: number): Promise<JobHandle> => {
       const middleware = this.#host.middleware[index];
+      if (!middleware && options?.batch) return this.#add(options.batch, enqueueing);
       if (!middleware) return this.#submit(enqueueing.submission, headersOf(enqueueing));
       return middleware.enqueue ? middleware.enqueue(enqueueing, () => from(index + 1)) : from(index + 1);
     };
@@ -100,6 +113,41 @@ export class Task<Args = void, Result = unknown> {
     const response = client.call<{ execution_id: string }>("POST", submissionPath(tenant), { body, headers });
     return response.then(this.#toHandle);
   }
+
+  async #add({ tenant, id, addedBy }: BatchHandle, enqueueing: Enqueueing): Promise<JobHandle<Result>> {
+    const { client } = this.#host;
+    const path = `${submissionPath(tenant)}?${new URLSearchParams({ batch: id, ...(addedBy && { added_by: addedBy }) })}`;
+    const parts = { body: inOwnQueue(enqueueing.submission), headers: headersOf(enqueueing) };
+    return new JobHandle(client, tenant, (await client.call<{ execution_id: string }>("POST", path, parts)).execution_id);
+  }
+}
+
+/** A task that has a schedule. Other periodic tasks can run `after` it. */
+export class PeriodicTask<Result = unknown> extends Task<void, Result> {
+  readonly scheduleId: string;
+
+  /** Use `app.periodic`. */
+  constructor(host: TaskHost, name: string, defaults: JobOptions, scheduleId: string) {
+    super(host, name, defaults, undefined);
+    this.scheduleId = scheduleId;
+  }
+
+  /** This task's result, for a job that ran after it. Throws `ResultUnavailable` if the job did not get one. */
+  parentResult(job: TaskJob): Result {
+    const parent = job.parents?.find((one) => one.schedule_id === this.scheduleId);
+    if (!parent) throw new ResultUnavailable(`job ${job.execution_id} did not run after the periodic task ${this.name}`);
+    const name = `${this.name} ${parent.execution_id}`;
+    if (parent.state !== "succeeded")
+      throw new ResultUnavailable(`${name} has no result, because it is ${parent.state ?? "no longer in history"}`);
+    if (parent.truncated)
+      throw new ResultUnavailable(`the results of the parents are too large together; get ${name} with handle(id).result()`);
+    return resultOf(name, parent.result) as Result;
+  }
+}
+
+/** Without a queue, the server would use the batch's queue, which the task's workers may not serve. */
+function inOwnQueue(submission: SubmitExecution): SubmitExecution {
+  return { ...submission, queue: submission.queue ?? "default" };
 }
 
 function headersOf({ idempotencyKey, traceparent }: Enqueueing): Record<string, string | undefined> {

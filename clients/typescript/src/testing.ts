@@ -1,14 +1,17 @@
 /** Test support without a server: records what an app enqueues, runs it inline, and builds jobs for calling a handler directly. */
 import type { App } from "./app.js";
-import type { CancelResult, Execution, ExecutionState, SubmitExecution } from "./calls.js";
+import { WAITING } from "./batch.js";
+import type { Batch, CancelResult, Execution, ExecutionState, ParentResult, SubmitExecution } from "./calls.js";
 import { Client, type RequestParts } from "./client.js";
 import { PunctualError, refusal } from "./errors.js";
+import { FakeBatch } from "./fake-batch.js";
 import { checkedProgress, storedError, storedResult } from "./job.js";
 import { decode, encode } from "./json.js";
 import { lineOf } from "./output.js";
-import type { Task, TaskJob } from "./task.js";
+import type { PeriodicTask, Task, TaskJob } from "./task.js";
 
 const ROUTE = /^\/v1\/tenants\/([^/]+)\/executions(?:\/([^/:]+)(:cancel)?)?$/;
+const BATCH_ROUTE = /^\/v1\/tenants\/([^/]+)\/batches(?:\/([^/:]+)(?::(seal|cancel|retry))?)?$/;
 const RUNS_MAX = 10_000;
 
 /** A job with plausible values for every field that is not given. `setProgress` writes to `progress`, and `log` to `logged`. */
@@ -37,6 +40,16 @@ export function makeJob<Payload = unknown>(
   return job;
 }
 
+/** The run of a periodic task, for `makeJob({ parents: [...] })`. */
+export function makeParent<Result>(
+  task: PeriodicTask<Result>,
+  result: Result,
+  state: ExecutionState = "succeeded",
+): ParentResult {
+  const run = { execution_id: `test-${task.name}`, state, result: storedResult(result).value ?? null };
+  return { schedule_id: task.scheduleId, ...run, truncated: false };
+}
+
 /** A submission that a `FakeClient` recorded. */
 export interface RecordedJob<Args = unknown> {
   readonly id: string;
@@ -48,6 +61,8 @@ export interface RecordedJob<Args = unknown> {
   readonly submission: SubmitExecution;
   readonly idempotencyKey: string | undefined;
   readonly traceparent: string | undefined;
+  /** The batch that the job is a member of. */
+  readonly batchId: string | undefined;
   state: ExecutionState;
   result?: unknown;
   /** What the handler threw. */
@@ -62,7 +77,7 @@ export interface FakeOptions {
 }
 
 /**
- * A client that stores submissions in memory. It also gets and cancels them, and honours unique and idempotency keys by
+ * A client that stores submissions and batches in memory. It also gets and cancels them, and honours unique and idempotency keys by
  * returning the existing job. It does not apply the server's other validation, and any other request throws.
  */
 export class FakeClient extends Client {
@@ -70,6 +85,7 @@ export class FakeClient extends Client {
   readonly jobs: RecordedJob[] = [];
   readonly #app: App | undefined;
   readonly #runs = new WeakMap<RecordedJob, Promise<void>>();
+  readonly #batches = new Map<string, FakeBatch>();
   readonly #isInline: boolean;
   #count = 0;
 
@@ -88,23 +104,25 @@ export class FakeClient extends Client {
 
   /** Runs each waiting job once, in order and without its delay, including jobs that they enqueue. Throws the first error. */
   async runAll(): Promise<void> {
-    for (let runs = 0; runs < RUNS_MAX; runs++) {
-      const job = this.jobs.find((one) => one.state === "ready");
-      if (!job) return;
-      await this.#runOrThrow(job);
-    }
-    throw new PunctualError(`runAll stopped after ${RUNS_MAX} jobs; does a task enqueue itself without end?`);
+    for (const job of waiting(this.jobs)) await this.#runOrThrow(job);
   }
 
-  /** Forgets all recorded jobs. */
+  /** Forgets all recorded jobs and batches. */
   clear(): void {
+    this.#batches.clear();
     this.jobs.length = 0;
   }
 
-  override async call<T>(method: string, path: string, parts: RequestParts = {}): Promise<T> {
+  override async call<T>(method: string, target: string, parts: RequestParts = {}): Promise<T> {
+    const [path = "", search] = target.split("?");
+    const batchRoute = BATCH_ROUTE.exec(path);
+    if (batchRoute && (batchRoute[2] || method === "POST")) return (await this.#callBatch(batchRoute, parts)) as T;
     const [, tenant, id, cancel] = (ROUTE.exec(path) ?? []).map((part) => part && decodeURIComponent(part));
     if (tenant && !id && method === "POST") {
-      const job = this.#record(tenant, parts);
+      const query = new URLSearchParams(search);
+      const batch = query.has("batch") ? this.#batch(query.get("batch")!) : undefined;
+      batch?.checkOpen(query.get("added_by"));
+      const job = this.#record(tenant, parts, batch);
       if (this.#isInline && job.state === "ready") await this.#runOrThrow(job);
       return executionOf(job) as T;
     }
@@ -119,7 +137,28 @@ export class FakeClient extends Client {
     return executionOf(job) as T;
   }
 
-  #record(tenant: string, { body, headers }: RequestParts): RecordedJob {
+  async #callBatch([, tenant = "", given, action]: string[], { body = {}, headers }: RequestParts): Promise<Batch> {
+    const id = given ?? `batch-${this.#batches.size + 1}`;
+    const submit = (body: SubmitExecution): RecordedJob => this.#record(decodeURIComponent(tenant), { body });
+    if (!given) this.#batches.set(id, new FakeBatch(id, body as object, submit));
+    const batch = this.#batch(id);
+    batch.steer(action);
+    batch.submitFollowUps();
+    if (this.#isInline) await this.runAll();
+    if (headers === WAITING) {
+      if (batch.view().state === "open") throw new PunctualError(`batch ${id} would never end; call seal() before wait()`);
+      for (const job of waiting(batch.members)) await this.#run(job);
+    }
+    return batch.view();
+  }
+
+  #batch(id: string): FakeBatch {
+    const batch = this.#batches.get(id);
+    if (!batch) throw refusal(404, "batch_not_found", `no batch with the id ${id} was created`);
+    return batch;
+  }
+
+  #record(tenant: string, { body, headers }: RequestParts, batch?: FakeBatch): RecordedJob {
     const submission = decode(encode(body)) as SubmitExecution;
     const { unique } = submission;
     const idempotencyKey = headers?.["idempotency-key"] ?? headers?.["Idempotency-Key"];
@@ -144,9 +183,11 @@ export class FakeClient extends Client {
       submission,
       idempotencyKey,
       traceparent,
+      batchId: batch?.id,
       state: "ready",
     };
     this.jobs.push(job);
+    batch?.members.push(job);
     return job;
   }
 
@@ -157,8 +198,20 @@ export class FakeClient extends Client {
 
   #run(job: RecordedJob): Promise<void> {
     if (!this.#app) throw new PunctualError("this FakeClient cannot run jobs; create it with mockApp(app)");
-    if (!this.#runs.has(job)) this.#runs.set(job, execute(this.#app, job));
-    return this.#runs.get(job)!;
+    if (job.state === "ready") {
+      const run = execute(this.#app, job, this.#linksOf(job));
+      this.#runs.set(job, run.then(() => this.#batches.get(job.batchId ?? "")?.submitFollowUps()));
+    }
+    return this.#runs.get(job) ?? Promise.resolve();
+  }
+
+  /** The fields of a lease about the job's batch and parents. */
+  #linksOf(job: RecordedJob): Partial<TaskJob> {
+    const followed = [...this.#batches.values()].find((batch) => [...batch.followUps.values()].includes(job));
+    const parents = job.submission.after
+      ?.flatMap((id) => this.jobs.filter((other) => other.id === id))
+      .map(({ id, state, result = null }) => ({ schedule_id: null, execution_id: id, state, result, truncated: false }));
+    return { batch_id: job.batchId, batch: followed?.view(), parents };
   }
 }
 
@@ -167,12 +220,22 @@ export function mockApp(app: App, options?: FakeOptions): FakeClient {
   return (app.client = new FakeClient(app, options));
 }
 
-async function execute(app: App, job: RecordedJob): Promise<void> {
+/** Also yields the jobs that are added meanwhile. */
+function* waiting(jobs: RecordedJob[]): Generator<RecordedJob> {
+  for (let runs = 0; runs < RUNS_MAX; runs++) {
+    const job = jobs.find((one) => one.state === "ready");
+    if (!job) return;
+    yield job;
+  }
+  throw new PunctualError(`the fake client stopped after ${RUNS_MAX} jobs; does a task enqueue itself without end?`);
+}
+
+async function execute(app: App, job: RecordedJob, links: Partial<TaskJob>): Promise<void> {
   const { queue, labels, retry } = job.submission;
   job.state = "leased";
   const fields = { execution_id: job.id, tenant: job.tenant, kind: job.task, traceparent: job.traceparent ?? null };
   const options = { queue: queue ?? "default", labels: labels ?? {}, max_attempts: retry?.max_attempts ?? 15 };
-  const attempt = makeJob({ ...fields, ...options, payload: structuredClone(job.args) });
+  const attempt = makeJob({ ...fields, ...options, ...links, payload: structuredClone(job.args) });
   try {
     job.result = storedResult(await app.execute(attempt)).value ?? null;
     job.state = "succeeded";

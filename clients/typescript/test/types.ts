@@ -27,5 +27,13 @@ await app.periodic("nightly", "@daily", (job) => job.signal.aborted).enqueue();
 const remote = app.task<{ id: number }, string>("remote", { queue: "python" });
 export const text: string = await remote.handle("id").result();
 
+const counted = app.periodic("counted", "@daily", () => 1);
+app.periodic("next", { after: [counted] }, (job) => counted.parentResult(job).toFixed());
+// @ts-expect-error only a periodic task can be a parent
+app.periodic("orphan", { after: [typed] }, () => {});
+await typed.enqueue({ to: "ann" }, { batch: await app.createBatch({ onSuccess: typed.prepare({ to: "ann" }) }) });
+// @ts-expect-error wrong type
+await app.createBatch({ onEnd: typed.prepare({ to: 1 }) });
+
 export const to: string | undefined = mockApp(app).enqueued(typed)[0]?.args.to;
 export const job: Job<{ to: string }> = makeJob({ payload: { to: "ann" }, attempt: 3 });

@@ -3,6 +3,7 @@
 from . import calls
 from .app import App, BatchError
 from .async_client import AsyncClient, async_pages
+from .batch import AsyncBatchHandle, BatchHandle
 from .client import Client, pages
 from .errors import Error, Refused, Unavailable
 from .handle import AsyncHandle, Handle, ResultUnavailable, TaskFailed
@@ -13,7 +14,8 @@ from .task import AsyncTask, Enqueuer, Task
 from .worker import Worker
 
 __all__ = [
-    "App", "AsyncClient", "AsyncHandle", "AsyncTask", "BatchError", "Client", "Enqueuer", "Error", "GiveBack", "Handle",
-    "Job", "JobLogHandler", "NotRetryable", "Refused", "ResultUnavailable", "RetryIn", "Stopped", "Submission", "Task",
-    "TaskFailed", "Unavailable", "Worker", "async_pages", "calls", "current_job", "pages",
+    "App", "AsyncBatchHandle", "AsyncClient", "AsyncHandle", "AsyncTask", "BatchError", "BatchHandle", "Client", "Enqueuer",
+    "Error", "GiveBack", "Handle", "Job", "JobLogHandler", "NotRetryable", "Refused", "ResultUnavailable", "RetryIn",
+    "Stopped", "Submission", "Task", "TaskFailed", "Unavailable", "Worker", "async_pages", "calls", "current_job",
+    "pages",
 ]  # fmt: skip

@@ -22,7 +22,7 @@ IN_FLIGHT_MAX = 2
 _ITEMS_MAX = 1_000
 _BYTES_MAX = 1 << 20
 _OLD_SERVER_SECONDS = 60.0
-_is_submit_path = re.compile(r"/v1/tenants/[^/?]+/executions").fullmatch
+_is_submit_path = re.compile(r"/v1/tenants/[^/?]+/executions(\?batch=.*)?").fullmatch
 # Other keys might be read differently in a header and in a body.
 _is_plain_key = re.compile(r"[!#-~]{1,256}").fullmatch
 
@@ -110,7 +110,8 @@ def batch_request(client: Settings, path: str, batch: Sequence[Item]) -> Request
     traces = b',"traceparents":' + json_text(traceparents) if any(traceparents) else b""
     content = b'{"items":[%b],"idempotency_keys":%b%b}' % (b",".join([item.content for item in batch]), keys, traces)
     headers = {} if all(item.is_minimal for item in batch) else {"Prefer": "return=representation"}
-    request = Request(client, "POST", f"{path}:batch", content, headers)
+    route, mark, query = path.partition("?")
+    request = Request(client, "POST", f"{route}:batch{mark}{query}", content, headers)
     request.until = min(item.until for item in batch)
     return request
 

@@ -8,6 +8,7 @@ Writes are conditional on the revision that was read. The server keeps a pause a
 
 from __future__ import annotations
 
+import graphlib
 import hashlib
 import json
 import logging
@@ -41,7 +42,7 @@ class Schedules:
 
         A recheck only replaces another version's definition. It does not undo an operator's edit or deletion.
         """
-        return {name: self._sync_one(name, force, is_recheck) for name in self._declared}
+        return {name: self._sync_one(name, force, is_recheck) for name in self._parents_first()}
 
     def prune(self) -> dict[str, str]:
         """Deletes this app's schedules that it no longer declares."""
@@ -74,6 +75,15 @@ class Schedules:
                 if not is_recheck:
                     return give_up(error)
                 pause = _RECHECK_SECONDS
+
+    def _parents_first(self) -> list[str]:
+        """The server rejects a schedule whose parent does not exist yet."""
+        parents = {name: schedule.get("after_schedules", ()) for name, schedule in self._declared.items()}
+        try:
+            return [name for name in graphlib.TopologicalSorter(parents).static_order() if name in parents]
+        except graphlib.CycleError as error:
+            path = " -> ".join(error.args[1])
+            raise Error(f"the periodic tasks run after each other in a cycle: {path}; remove one from after=") from None
 
     def _sync_one(self, name: str, force: bool, is_recheck: bool) -> str:
         for _ in range(_CONFLICTS_MAX):

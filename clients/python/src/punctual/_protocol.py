@@ -25,6 +25,7 @@ _TRY_SECONDS_MAX = 10.0
 _AVOIDED_LEADERS_MAX = 64
 # A field that Punctual's response to a POST always has, by the end of the path. A proxy's own `200 {}` lacks it.
 _EXPECTED_FIELD = {
+    "batches": "batch_id",
     "executions": "execution_id",
     "executions:batch": "items",
     "schedules": "rule",
@@ -191,6 +192,8 @@ class Request:
         field = _EXPECTED_FIELD.get(last) if self._method == "POST" else None
         if self._method == "PUT" and parent.endswith("/schedules"):
             field = "rule"
+        elif parent.endswith("/batches"):
+            field = "batch_id"
         if field:
             return isinstance(value, dict) and field in value
         return status == 204 or isinstance(value, (dict, list))

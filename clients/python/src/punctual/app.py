@@ -5,17 +5,20 @@ from __future__ import annotations
 import functools
 import inspect
 import re
+import socket
 from collections.abc import Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Callable, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Callable, Literal, Protocol, TypeVar, cast, overload
 
 from . import _settings
 from ._periodic import Schedules
 from ._runner import Handlers
 from .async_client import AsyncClient
-from .calls import MisfirePolicy, Overlap
+from .batch import AsyncBatchHandle, BatchHandle, BatchOptions, _creation
+from .calls import MisfirePolicy, Overlap, RunIf
 from .client import Client
 from .errors import Error
 from .handle import Handle
+from .job import Job
 from .submission import Duration, Submission, TaskOptions, _check_names, _span, _submit_all
 from .task import AsyncTask, Definition, Enqueuer, P, R, Task
 from .worker import F, Hook, Worker
@@ -110,6 +113,11 @@ class App:
         cron: str | None = None,
         *,
         every: Duration | None = None,
+        after: Sequence[Enqueuer[..., Any] | str] = (),
+        run_if: RunIf | None = None,
+        each: Literal["host"] | None = None,
+        max_parallel: int | None = None,
+        max_failures: int | None = None,
         time_zone: str | None = None,
         name: str | None = None,
         arguments: Mapping[str, Any] | None = None,
@@ -117,15 +125,24 @@ class App:
         misfire: MisfirePolicy | None = None,
         **options: Unpack[TaskOptions],
     ) -> TaskDecorator:
-        """Registers a task that runs on a cron expression, or `every` interval.
+        """Registers a task that runs on a cron expression, `every` interval, or `after` other periodic tasks or schedule ids.
+
+        `run_if`: how the parents must end: all "succeeded" (default), one "failed", or all "ended" in any way.
+        `each="host"`: run once on every host, on at most `max_parallel` at a time, and stop after `max_failures`.
 
         Its schedule is named `<app name>.<name>`. Stack the decorator, with different names, for several schedules.
         """
         _check_names(options, TaskOptions)
-        if (cron is None) == (every is None) or callable(cron):
-            raise TypeError('give either a cron expression or every=, as in @app.periodic("0 9 * * MON")')
+        if [cron is not None, every is not None, bool(after)].count(True) != 1 or callable(cron):
+            raise TypeError('give exactly one of a cron expression, every= and after=, as in @app.periodic("0 9 * * MON")')
+        if isinstance(after, (str, Enqueuer)):
+            raise TypeError("after= takes a list, as in after=[extract]")
         rule = {"cron": cron, "every": None if every is None else _span(every), "time_zone": time_zone}
-        policies = {"overlap": overlap and {"policy": overlap}, "misfire": misfire}
+        policies = {
+            "overlap": {"policy": overlap} if overlap else None, "misfire": misfire or None, "run_if": run_if,
+            "after_schedules": [one if isinstance(one, str) else one._schedule_id() for one in after] or None,
+            "each": each, "max_parallel": max_parallel, "max_failures": max_failures,
+        }  # fmt: skip
 
         def register(function: Any) -> Any:
             task = function if isinstance(function, Enqueuer) else self.task(**options)(function)
@@ -134,10 +151,11 @@ class App:
                 raise ValueError(f"there is already a periodic task named {schedule_id!r}; pass name= to one of them")
             self._schedules[schedule_id] = {
                 **task.options(**options)._fields,
-                **{field: value for field, value in policies.items() if value},
+                **{field: value for field, value in policies.items() if value is not None},
                 "rule": {field: value for field, value in rule.items() if value is not None},
                 "payload": task._definition.payload((), arguments or {}),
             }
+            task._definition.schedules.append(schedule_id)
             return task
 
         return register
@@ -163,7 +181,7 @@ class App:
         return function
 
     def enqueue_many(self, submissions: Iterable[Submission]) -> list[Handle[Any]]:
-        """Enqueues the results of `Task.prepare` in batches. It is not atomic: `BatchError` says which ones failed."""
+        """Enqueues the results of `Task.prepare` in few requests. It is not atomic: `BatchError` says which ones failed."""
         listed = list(submissions)
         results: list[Handle[Any] | Error] = []
         for one, outcome in zip(listed, _submit_all(self.client, listed)):
@@ -174,6 +192,27 @@ class App:
         if len(handles) < len(results):
             raise BatchError(results)
         return handles
+
+    def create_batch(self, **options: Unpack[BatchOptions]) -> BatchHandle:
+        """Creates an open batch. Use it in a `with` block, or call `seal` after adding its jobs."""
+        created = self.client.create_batch(self.tenant, _creation(options, self.tenant, self._queue))
+        return self.batch(created["batch_id"])
+
+    async def create_batch_async(self, **options: Unpack[BatchOptions]) -> AsyncBatchHandle:
+        """`create_batch` for asyncio."""
+        created = await self.async_client.create_batch(self.tenant, _creation(options, self.tenant, self._queue))
+        return self.async_batch(created["batch_id"])
+
+    def batch(self, source: str | Job) -> BatchHandle:
+        """The batch with this id, or the one that a job is a member or a follow-up of.
+
+        With the handle from its own job, a running member can add to a sealed batch.
+        """
+        return BatchHandle(self, *self._locate_batch(source))
+
+    def async_batch(self, source: str | Job) -> AsyncBatchHandle:
+        """`batch` for asyncio."""
+        return AsyncBatchHandle(self, *self._locate_batch(source))
 
     def sync_schedules(self, *, prune: bool = False, force: bool = False) -> dict[str, str]:
         """Writes the periodic tasks to the server, and returns the outcome for each schedule. Workers do this at startup.
@@ -204,6 +243,8 @@ class App:
         if not self.tasks:
             raise ValueError("the app has no tasks; import the modules that define them before starting the worker")
         named = [fields["queue"] for fields in (*(task._fields for task in self.tasks.values()), *self._schedules.values())]
+        if any("each" in schedule for schedule in self._schedules.values()):
+            labels = {"host": socket.gethostname(), **(labels or {})}
         worker = Worker(
             queues or list(dict.fromkeys(named)), self.client,
             slots=slots, lease=lease, labels=labels, stop_grace=stop_grace, prefetch=prefetch,
@@ -221,6 +262,15 @@ class App:
     def run(self, queues: str | Sequence[str] | None = None, **options: Any) -> None:
         """Runs a worker until SIGTERM or SIGINT. Takes the arguments of `worker`."""
         self.worker(queues, **options).run()
+
+    def _locate_batch(self, source: str | Job) -> tuple[str, str, str | None]:
+        """The tenant, the batch id, and the job that adds members."""
+        if isinstance(source, str):
+            return self.tenant, source, None
+        batch_id = source.batch["batch_id"] if source.batch else source.batch_id
+        if batch_id is None:
+            raise ValueError(f"job {source.execution_id} is neither a member nor a follow-up of a batch")
+        return source.lease["tenant"], batch_id, source.execution_id
 
     def _declared_schedules(self) -> Schedules:
         return Schedules(self.client, self.tenant, self.name or "app", self._schedules)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import weakref
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
 from time import monotonic
@@ -25,7 +26,7 @@ _REQUESTS_MAX = 64
 
 
 class _Queue:
-    """The submissions to one tenant that wait to be sent, and the tasks that send them."""
+    """The submissions to one path that wait to be sent, and the tasks that send them."""
 
     def __init__(self) -> None:
         self.waiting: deque[Item] = deque()
@@ -37,7 +38,8 @@ class _LoopState:
 
     def __init__(self) -> None:
         self.pools: dict[str, AsyncPool] = {}
-        self.queues: dict[str, _Queue] = {}
+        # Weak, because each job batch has a path of its own.
+        self.queues: weakref.WeakValueDictionary[str, _Queue] = weakref.WeakValueDictionary()
         self.requests = asyncio.Semaphore(_REQUESTS_MAX)
         self.pending = self.pending_bytes = 0
         self.lifetime = _close_at_end(self.pools)

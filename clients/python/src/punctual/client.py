@@ -24,7 +24,7 @@ _clients: weakref.WeakValueDictionary[int, Client] = weakref.WeakValueDictionary
 
 
 class _Queue:
-    """The submissions to one tenant that wait for a request in flight. The callers' threads take turns to send."""
+    """The submissions to one path that wait for a request in flight. The callers' threads take turns to send."""
 
     def __init__(self) -> None:
         self._lock = threading.RLock()
@@ -85,7 +85,8 @@ class Client(Settings, Calls):
 
     def _reset(self) -> None:
         self._pools = {url: Pool(url, self._ssl) for url in self.servers}
-        self._queues: dict[str, _Queue] = {}
+        # Weak, because each job batch has a path of its own.
+        self._queues: weakref.WeakValueDictionary[str, _Queue] = weakref.WeakValueDictionary()
         self._login = JwtLogin(self, self._jwt_file) if self._jwt_file else None
         _clients[id(self)] = self
 

@@ -32,7 +32,7 @@ class TaskFailed(Error):
 
 
 class ResultUnavailable(Error):
-    """The task succeeded, but its result was too large or was not JSON, so it was not stored."""
+    """The result was too large or was not JSON, or it is that of a parent that did not succeed."""
 
 
 class _Reference(Generic[R]):
@@ -56,12 +56,15 @@ class _Reference(Generic[R]):
     def _result(self, execution: Execution) -> R:
         if execution["state"] != "succeeded":
             raise TaskFailed(execution)
-        stored: Any = execution["result"]
-        if isinstance(stored, dict) and stored.get("result_left_out") is True:
-            reason = stored.get("reason") or f"it has {stored.get('bytes')} bytes, and the limit is {stored.get('max')}"
-            raise ResultUnavailable(f"{execution['kind']} {self.id} succeeded, but its result was not stored: {reason}")
-        result: R = from_json(stored, self._result_type)
+        result: R = _restored(f"{execution['kind']} {self.id}", execution["result"], self._result_type)
         return result
+
+
+def _restored(job: str, stored: Any, result_type: Any) -> Any:
+    if isinstance(stored, dict) and stored.get("result_left_out") is True:
+        reason = stored.get("reason") or f"it has {stored.get('bytes')} bytes, and the limit is {stored.get('max')}"
+        raise ResultUnavailable(f"{job} succeeded, but its result was not stored: {reason}")
+    return from_json(stored, result_type)
 
 
 def _wait_ms(until: float | None) -> int:

@@ -11,7 +11,7 @@ from typing import Any, Callable
 from ._output import Output
 from ._protocol import json_text
 from ._values import to_json
-from .calls import Lease
+from .calls import Batch, Lease, ParentResult
 
 PROGRESS_MAX = 16_384
 _WORKER_STOPPED = "the worker was stopped"
@@ -79,6 +79,21 @@ class Job:
         self._is_lost = self._is_reporting = False
         self._progress: Any = None
         self._on_stop: Callable[[], Any] | None = None
+
+    @property
+    def parents(self) -> list[ParentResult]:
+        """The executions that this one ran `after`, each with its `state` and `result`."""
+        return self.lease.get("parents") or []
+
+    @property
+    def batch_id(self) -> str | None:
+        """The batch that the job is a member of. `App.batch(job)` gives a handle for adding more jobs."""
+        return self.lease.get("batch_id")
+
+    @property
+    def batch(self) -> Batch | None:
+        """For a follow-up: the batch that has ended, with its `state` and `counts`."""
+        return self.lease.get("batch")
 
     @property
     def stop_requested(self) -> threading.Event:

@@ -95,6 +95,8 @@ def _insert(connection: Any, submission: Submission, table: str) -> tuple[str, t
     """The execution id, and the arguments for the driver's `execute`."""
     if submission.idempotency_key is not None:
         raise ValueError("the outbox sets the idempotency key itself; use unique_key or execution_id to avoid duplicates")
+    if submission.batch is not None:
+        raise ValueError("the outbox cannot add a job to a batch, because the batch may be sealed before the row is relayed")
     row_id, body = str(uuid.uuid4()), json_text(submission.body)
     if len(body) > _BODY_BYTES_MAX:
         raise ValueError(f"the submission has {len(body)} bytes of JSON; the server accepts payloads of up to 256 KiB")

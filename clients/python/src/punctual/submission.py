@@ -15,6 +15,7 @@ from .client import Client
 from .errors import Error, Unavailable
 
 if TYPE_CHECKING:
+    from .batch import AsyncBatchHandle, BatchHandle
     from .handle import AsyncHandle, Handle
 
 #: A `timedelta`, a number of seconds, or text such as "1h30m".
@@ -56,6 +57,8 @@ class EnqueueOptions(TaskOptions, total=False):
     execution_id: str
     after: Sequence[Union[str, Handle[Any], AsyncHandle[Any]]]
     """Executions that must succeed first."""
+    batch: Union[BatchHandle, AsyncBatchHandle]
+    """Adds the job to this batch."""
     tenant: str
 
 
@@ -68,6 +71,7 @@ class Submission:
     idempotency_key: str | None = None
     #: W3C trace context. The handler finds it in `job.lease["traceparent"]`.
     traceparent: str | None = None
+    batch: BatchHandle | AsyncBatchHandle | None = None
 
     @property
     def kind(self) -> str | None:
@@ -78,6 +82,10 @@ class Submission:
     def payload(self) -> Any:
         """The arguments by name, as JSON values."""
         return self.body.get("payload")
+
+    def _path(self) -> str:
+        path = _submit_path(self.tenant)
+        return f"{path}?{self.batch._query}" if self.batch else path
 
     def _headers(self) -> dict[str, str | None]:
         return {"Prefer": "return=minimal", "Idempotency-Key": self.idempotency_key, "traceparent": self.traceparent}
@@ -130,11 +138,10 @@ def _submit_all(client: Client, submissions: Sequence[Submission], once_within: 
     keys = [one.idempotency_key or secrets.token_hex(16) for one in submissions]
     groups: dict[str, list[int]] = {}
     for index, one in enumerate(submissions):
-        groups.setdefault(one.tenant, []).append(index)
+        groups.setdefault(one._path(), []).append(index)
     results: dict[int, str | Error] = {}
     outage: Unavailable | None = None
-    for tenant, indexes in groups.items():
-        path = _submit_path(tenant)
+    for path, indexes in groups.items():
         items = [Item(submissions[index].body, keys[index], True, 0.0, submissions[index].traceparent) for index in indexes]
         is_batched = len(items) > 1 and client._batching and not outage
         outcomes = client._submit_all(path, items) if is_batched else [Next.SEND_ALONE] * len(items)

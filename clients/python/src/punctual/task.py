@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar, cast
 
 from ._values import from_json, hints, signature, to_json
 from .calls import SubmitExecution
-from .handle import AsyncHandle, Handle
-from .job import Job
-from .submission import EnqueueOptions, Submission, _check_names, _fields, _submit_path
+from .handle import AsyncHandle, Handle, ResultUnavailable, _restored
+from .job import Job, current_job
+from .submission import EnqueueOptions, Submission, _check_names, _fields
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -40,6 +40,8 @@ class Definition:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"task {name} is a generator, so calling it would not run its body")
         self.name, self.function = name, function
+        #: The ids of the schedules that `App.periodic` declared for the task.
+        self.schedules: list[str] = []
         self.signature = signature(function)
         parameters = self.signature.parameters.values()
         if any(one.kind in (one.POSITIONAL_ONLY, one.VAR_POSITIONAL) for one in parameters):
@@ -112,22 +114,23 @@ class Enqueuer(Generic[P, R]):
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
         """Stores the call on the server and returns when it is durable."""
         one = self.prepare(*args, **kwargs)
-        response = self._app.client.call("POST", _submit_path(one.tenant), one.body, None, one._headers())
+        response = self._app.client.call("POST", one._path(), one.body, None, one._headers())
         return Handle(self._app, one.tenant, response["execution_id"], self._definition.result_type)
 
     async def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncHandle[R]:
         """`enqueue` for asyncio."""
         one = self.prepare(*args, **kwargs)
-        response = await self._app.async_client.call("POST", _submit_path(one.tenant), one.body, None, one._headers())
+        response = await self._app.async_client.call("POST", one._path(), one.body, None, one._headers())
         return AsyncHandle(self._app, one.tenant, response["execution_id"], self._definition.result_type)
 
     def prepare(self, /, *args: P.args, **kwargs: P.kwargs) -> Submission:
-        """Returns the call without sending it, for `App.enqueue_many` or `punctual.outbox.add`."""
+        """Returns the call without sending it, for `App.enqueue_many`, `punctual.outbox.add` or a batch's follow-up."""
         body = {**self._fields, "payload": self._definition.payload(args, kwargs)}
         hooks = self._app._before_enqueue
         # A hook may change nested fields, which must not be the task's defaults.
         body = to_json(body, -1) if hooks else body
         submission = Submission(self._tenant(), cast(SubmitExecution, body), self._options.get("idempotency_key"))
+        submission.batch = self._options.get("batch")
         for hook in hooks:
             hook(submission)
         return submission
@@ -140,8 +143,28 @@ class Enqueuer(Generic[P, R]):
         """`handle` for asyncio."""
         return AsyncHandle(self._app, self._tenant(), execution_id, self._definition.result_type)
 
+    def parent_result(self) -> R:
+        """In a periodic task that runs `after` this one: this task's result in the same run."""
+        job = current_job()
+        parent = next((one for one in job.parents if one["schedule_id"] in self._definition.schedules), None)
+        if parent is None:
+            raise ResultUnavailable(f"job {job.execution_id} did not run after the periodic task {self.name}")
+        name = f"{self.name} {parent['execution_id']}"
+        if parent["state"] != "succeeded":
+            raise ResultUnavailable(f"{name} has no result, because it is {parent['state'] or 'no longer in history'}")
+        if parent["truncated"]:
+            raise ResultUnavailable(f"the results of the parents are too large together; get {name} with handle(id).result()")
+        return cast(R, _restored(name, parent["result"], self._definition.result_type))
+
+    def _schedule_id(self) -> str:
+        if len(ids := self._definition.schedules) != 1:
+            problem = f"has several schedules; give one of their ids: {', '.join(ids)}" if ids else "is not periodic"
+            raise ValueError(f"cannot run after the task {self.name}, because it {problem}")
+        return ids[0]
+
     def _tenant(self) -> str:
-        return self._options.get("tenant") or self._app.tenant
+        batch = self._options.get("batch")
+        return self._options.get("tenant") or (batch.tenant if batch else self._app.tenant)
 
 
 class Task(Enqueuer[P, R]):

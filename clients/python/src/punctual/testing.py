@@ -6,7 +6,8 @@
         queue.run_all()
 
 Arguments and results pass through JSON and the app's middleware, as in a worker. Delays, priorities, limits and retries are
-not simulated: jobs run once, in the order in which they were enqueued. Startup and shutdown hooks do not run.
+not simulated: jobs run once, in the order in which they were enqueued. A batch enqueues its follow-ups when it ends. Startup
+and shutdown hooks do not run.
 """
 
 from __future__ import annotations
@@ -16,20 +17,22 @@ import contextlib
 import inspect
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
 from dataclasses import dataclass
 from time import monotonic
-from typing import Any, Optional, cast
-from urllib.parse import unquote
+from typing import Any, Callable, Optional, cast
+from urllib.parse import parse_qsl, unquote
 
 from . import _reports
+from ._fake_batches import FakeBatch
 from ._protocol import json_text
 from ._values import to_json
 from .app import App
 from .async_client import AsyncClient
-from .calls import Lease, Problem
+from .batch import _WAITING
+from .calls import Lease, ParentResult, Problem
 from .client import Client
 from .errors import Refused
 from .job import Job, _current
@@ -37,11 +40,12 @@ from .submission import Submission
 from .task import Enqueuer
 
 _ROUTE = re.compile(r"/v1/tenants/([^/]+)/executions(?:/([^/:]+)(:cancel)?)?")
+_BATCH_ROUTE = re.compile(r"/v1/tenants/([^/]+)/batches(?:/([^/:]+)(?::(seal|cancel|retry))?)?")
 _RUNS_MAX = 10_000
 
 
 def make_job(payload: Any = None, *, stop_reason: str | None = None, **lease: Any) -> Job:
-    """Builds a `Job` for calling a handler directly. `lease` sets fields of `job.lease`, such as `attempt=3`."""
+    """Builds a `Job` for calling a handler directly. `lease` sets fields of `job.lease`, such as `attempt=3` or `batch_id`."""
     if unknown := lease.keys() - Lease.__annotations__.keys():
         raise TypeError(f"a lease has no field {min(unknown)!r}")
     fields = {
@@ -53,6 +57,12 @@ def make_job(payload: Any = None, *, stop_reason: str | None = None, **lease: An
     if stop_reason is not None:
         job._stop(stop_reason)
     return job
+
+
+def make_parent(task: Enqueuer[..., Any], result: Any = None, state: str = "succeeded") -> ParentResult:
+    """The run of a periodic task, for `make_job(parents=[...])`."""
+    run = {"execution_id": f"test-{task.name}", "state": state, "result": to_json(result), "truncated": False}
+    return cast(ParentResult, {"schedule_id": task._schedule_id(), **run})
 
 
 def last_progress(job: Job) -> Any:
@@ -86,16 +96,19 @@ class Enqueued(Submission):
     error: Any = None
     #: The job's log, after it ran.
     log: str = ""
+    #: The batch that the job is a member of.
+    batch_id: str | None = None
 
 
 class FakeClient(Client):
-    """A client that records submissions. It can also read and cancel them; other requests raise `NotImplementedError`."""
+    """A client that records submissions and batches. Requests about anything else raise `NotImplementedError`."""
 
     def __init__(self, app: App | None = None, *, inline: bool = False) -> None:
         super().__init__("http://punctual.invalid", token="unused", batching=False)
         #: Every submission, oldest first.
         self.enqueued: list[Enqueued] = []
         self._app, self._inline = app, inline
+        self._batches: dict[str, FakeBatch] = {}
 
     def calls(self, task: Enqueuer[..., Any] | str) -> list[Any]:
         """The payloads that were enqueued for a task or kind: for a task, its arguments by name."""
@@ -121,14 +134,41 @@ class FakeClient(Client):
         headers: Optional[Mapping[str, Optional[str]]] = None,
         once_within: Optional[float] = None,
     ) -> Any:
-        one, is_due = self._handle(method, path, body, query or {}, headers or {})
-        if is_due:
-            # Waiting for a result reports a failure through the execution, as a server does.
+        due, response = self._handle(method, path, body, query or {}, headers or {})
+        for one in due:
+            # Waiting for a result reports a failure through the response, as a server does.
             with contextlib.suppress(Exception) if method == "GET" else contextlib.nullcontext():
                 self._run(one)
-        return _execution(one)
+        return response()
 
     def _handle(
+        self, method: str, path: str, body: Any, query: Mapping[str, Any], headers: Mapping[str, str | None]
+    ) -> tuple[Iterable[Enqueued], Callable[[], Any]]:
+        """The jobs that a request runs, and its response afterwards."""
+        path, _, search = path.partition("?")
+        route = _BATCH_ROUTE.fullmatch(path)
+        if route and (route[2] or method == "POST"):
+            batch = self._batch(route[2]) if route[2] else self._create_batch(unquote(route[1]), body or {})
+            batch.steer(route[3])
+            batch.submit_follow_ups()
+            is_waiting = headers == _WAITING
+            if is_waiting and batch.view()["state"] == "open":
+                raise RuntimeError(f"batch {batch.id} would never end; call seal() before wait()")
+            return self._waiting(None if self._inline else batch.members) if self._inline or is_waiting else (), batch.view
+        one, is_due = self._handle_execution(method, path, body, {**query, **dict(parse_qsl(search))}, headers)
+        return [one] if is_due else [], lambda: _execution(one)
+
+    def _batch(self, batch_id: str) -> FakeBatch:
+        if batch_id not in self._batches:
+            raise Refused(404, cast(Problem, {"code": "batch_not_found", "detail": f"no batch {batch_id} was created"}))
+        return self._batches[batch_id]
+
+    def _create_batch(self, tenant: str, body: Any) -> FakeBatch:
+        batch_id, plain = f"batch-{len(self._batches) + 1}", json.loads(json_text(body))
+        self._batches[batch_id] = FakeBatch(batch_id, plain, lambda follow_up: self._record(tenant, follow_up, {}))
+        return self._batches[batch_id]
+
+    def _handle_execution(
         self, method: str, path: str, body: Any, query: Mapping[str, Any], headers: Mapping[str, str | None]
     ) -> tuple[Enqueued, bool]:
         """The execution that a request is about, and whether to run it now."""
@@ -137,7 +177,10 @@ class FakeClient(Client):
             raise NotImplementedError(f"the fake client does not support {method} {path}")
         tenant = unquote(route[1])
         if not route[2]:
-            one = self._record(tenant, json.loads(json_text(body)), headers)
+            batch = self._batch(query["batch"]) if query.get("batch") else None
+            if batch:
+                batch.check_open(query.get("added_by"))
+            one = self._record(tenant, json.loads(json_text(body)), headers, batch)
             return one, self._inline and one.state == "ready"
         found = [one for one in self.enqueued if (one.tenant, one.execution_id) == (tenant, unquote(route[2]))]
         if not found:
@@ -146,7 +189,7 @@ class FakeClient(Client):
             found[0].state = "cancelled"
         return found[0], bool(query.get("wait_ms")) and found[0].state == "ready"
 
-    def _record(self, tenant: str, body: Any, headers: Mapping[str, str | None]) -> Enqueued:
+    def _record(self, tenant: str, body: Any, headers: Mapping[str, str | None], batch: FakeBatch | None = None) -> Enqueued:
         key, unique = headers.get("Idempotency-Key"), body.get("unique")
         for one in self.enqueued if key or unique or body.get("execution_id") else ():
             if one.tenant != tenant:
@@ -162,12 +205,17 @@ class FakeClient(Client):
                 elif unique.get("on_conflict") != "buffer_one":
                     raise Refused(409, cast(Problem, {"code": "unique_key_held", "detail": f"held by {one.execution_id}"}))
         execution_id = body.get("execution_id") or f"test-{len(self.enqueued) + 1}"
-        self.enqueued.append(Enqueued(tenant, body, key, headers.get("traceparent"), execution_id))
-        return self.enqueued[-1]
+        one = Enqueued(tenant, body, key, headers.get("traceparent"), execution_id=execution_id)
+        self.enqueued.append(one)
+        if batch:
+            one.batch_id = batch.id
+            batch.members.append(one)
+        return one
 
-    def _waiting(self) -> Iterator[Enqueued]:
-        limit = len(self.enqueued) + _RUNS_MAX
-        for index, one in enumerate(self.enqueued):  # the list grows while jobs enqueue others
+    def _waiting(self, among: list[Enqueued] | None = None) -> Iterator[Enqueued]:
+        among = self.enqueued if among is None else among
+        limit = len(among) + _RUNS_MAX
+        for index, one in enumerate(among):  # the list grows while jobs enqueue others
             if index >= limit:
                 raise RuntimeError(f"the jobs have enqueued {_RUNS_MAX} more jobs; does a task enqueue itself?")
             if one.state == "ready":
@@ -197,7 +245,7 @@ class FakeClient(Client):
             raise RuntimeError("this fake client has no app whose tasks it could run; use capture(app)")
         job = make_job(
             one.payload, execution_id=one.execution_id, kind=one.kind, tenant=one.tenant, traceparent=one.traceparent,
-            queue=one.body.get("queue") or "default", labels=one.body.get("labels") or {},
+            queue=one.body.get("queue") or "default", labels=one.body.get("labels") or {}, **self._links(one),
         )  # fmt: skip
         one.state = "leased"
         try:
@@ -205,9 +253,23 @@ class FakeClient(Client):
         except Exception as error:
             one.state, one.error = "dead_lettered", _reports.failure(job, error).get("error")
             raise
+        else:
+            one.state, one.result, one.error = "succeeded", _reports.success(job, one.result).get("result"), None
         finally:
             one.log = logged(job)
-        one.state, one.result = "succeeded", _reports.success(job, one.result).get("result")
+            if one.batch_id:
+                self._batches[one.batch_id].submit_follow_ups()
+
+    def _links(self, one: Enqueued) -> dict[str, Any]:
+        """The fields of a lease about the job's batch and parents."""
+        followed = [batch.view() for batch in self._batches.values() if one in batch.follow_ups.values()]
+        parents = [
+            {"schedule_id": None, "execution_id": name, "state": other.state, "result": other.result, "truncated": False}
+            for name in one.body.get("after") or ()
+            for other in self.enqueued
+            if other.execution_id == name
+        ]
+        return {"batch_id": one.batch_id, "batch": followed[0] if followed else None, "parents": parents}
 
 
 class _FakeAsyncClient(AsyncClient):
@@ -224,11 +286,11 @@ class _FakeAsyncClient(AsyncClient):
         headers: Optional[Mapping[str, Optional[str]]] = None,
         once_within: Optional[float] = None,
     ) -> Any:
-        one, is_due = self._fake._handle(method, path, body, query or {}, headers or {})
-        if is_due:
+        due, response = self._fake._handle(method, path, body, query or {}, headers or {})
+        for one in due:
             with contextlib.suppress(Exception) if method == "GET" else contextlib.nullcontext():
                 await self._fake._run_async(one)
-        return _execution(one)
+        return response()
 
 
 @contextlib.contextmanager
