@@ -39,7 +39,7 @@ type batcher struct {
 }
 
 type submitQueue struct {
-	key string
+	key     string
 	senders int
 	waiting list.List // of *submission
 	lastTry error

@@ -29,7 +29,7 @@ type Options struct {
 	IdempotencyKey string         // enqueueing again with this key within 24 hours returns the first execution
 	ExecutionID    string
 	After          []string // ids of executions that must succeed first
-	Batch *Batch // adds the job to this batch
+	Batch          *Batch   // adds the job to this batch
 	Tenant         string
 	Traceparent    string // W3C trace context, which the handler finds in Job.Traceparent
 }

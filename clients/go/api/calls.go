@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// Activity: What happened in one minute, or in several together.
+// Activity: Counts of executions in a period of one or more minutes.
 type Activity struct {
 	// Executions that were dead-lettered or expired.
 	Failed int64 `json:"failed"`
 
-	// When the span began.
+	// Start of the period.
 	From *time.Time `json:"from"`
 
 	// Median lateness of the executions that started, rounded up by less than an eighth.
@@ -32,18 +32,18 @@ type Activity struct {
 	Succeeded int64 `json:"succeeded"`
 }
 
-// AddMember: Request body of `POST /v1/cluster/members`: an empty node joins.
+// AddMember: Request body of `POST /v1/cluster/members`, which adds an empty node to the cluster.
 type AddMember struct {
-	// Base URL of its API, such as `http://10.0.0.4:7070`.
+	// Base URL of the new node's API, such as `http://10.0.0.4:7070`.
 	API string `json:"api"`
 
-	// Its `node_id`; never one that was used before.
+	// The new node's `node_id`. It must never have been used in this cluster.
 	Node int64 `json:"node"`
 
-	// Host and port of its peer listener, such as `10.0.0.4:7170`.
+	// The host and port on which the new node listens for other nodes, such as `10.0.0.4:7170`.
 	Peer string `json:"peer"`
 
-	// Make it a voter as soon as it has the log; `false`: it stays a learner.
+	// Whether the node becomes a voter once it has copied the log. With `false`, it stays a non-voting learner.
 	Voter *bool `json:"voter,omitempty"`
 }
 
@@ -78,7 +78,7 @@ type AppendLogsResult struct {
 
 // Approvers: Who has to approve a plan.
 type Approvers struct {
-	// The plan's author may be one of them.
+	// Whether the plan's author may approve it.
 	AllowAuthor *bool `json:"allow_author,omitempty"`
 
 	// Number of approvals required. Default: 1.
@@ -91,7 +91,8 @@ type Approvers struct {
 	// parent.
 	Group []string `json:"group,omitempty"`
 
-	// Ask them only for plans over `max_changes`, `max_deletes` or `max_percent`, which are then not denied.
+	// Require approval only for plans that exceed `max_changes`, `max_deletes` or `max_percent`, instead of denying
+	// such plans.
 	OnlyOverLimits *bool `json:"only_over_limits,omitempty"`
 }
 
@@ -100,10 +101,10 @@ type Attempt struct {
 	// Number of the attempt, from 1. The number repeats after a lease that did not count as an attempt.
 	Attempt int64 `json:"attempt"`
 
-	// Delay before the attempt that follows; `null`: none follows.
+	// Delay before the next attempt. `null` if there is no next attempt.
 	DelayMS *int64 `json:"delay_ms"`
 
-	// When it ended; `null`: under way.
+	// When the attempt ended. `null` while it is running.
 	EndedAt *time.Time `json:"ended_at"`
 
 	// Error that the worker reported, at most 16 KiB.
@@ -112,13 +113,13 @@ type Attempt struct {
 	// Fencing token of its lease.
 	FencingToken int64 `json:"fencing_token"`
 
-	// When its lease ends unless it is renewed, for the attempt under way.
+	// For a running attempt: when its lease expires unless the worker renews it.
 	LeaseExpiresAt *time.Time `json:"lease_expires_at,omitempty"`
 
-	// When it was granted.
+	// When the worker received the lease.
 	LeasedAt *time.Time `json:"leased_at"`
 
-	// How it ended; `null`: under way.
+	// How the attempt ended. `null` while it is running.
 	Outcome *AttemptOutcome `json:"outcome"`
 
 	// Whether the error was truncated or omitted because of its size.
@@ -142,12 +143,12 @@ const AttemptOutcomeTotalTimeout AttemptOutcome = "total_timeout"
 const AttemptOutcomeCancelled AttemptOutcome = "cancelled"
 const AttemptOutcomeRevoked AttemptOutcome = "revoked"
 
-// Attribution: Who did something.
+// Attribution: Who performed an action, when and why.
 type Attribution struct {
 	// When the action was taken.
 	At time.Time `json:"at"`
 
-	// Name of their token.
+	// The name of the token that was used.
 	By string `json:"by"`
 
 	// The reason that the user gave.
@@ -159,31 +160,32 @@ type AuditLink struct {
 	// SHA-256 over `previous`, `link`, `log_index` and the records, in hexadecimal digits.
 	Hash *string `json:"hash"`
 
-	// Its number, from 1; `null`: a record that is in no link, or only a problem.
+	// The link's position in the chain, from 1. `null` if this item holds records outside the chain, or only reports a
+	// problem.
 	Link *int64 `json:"link"`
 
-	// The `X-Log-Index` of the write.
+	// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
 	LogIndex int64 `json:"log_index"`
 
-	// Hash of the link before it.
+	// Hash of the previous link.
 	Previous *string `json:"previous"`
 
 	// The integrity problem that the responding node found here; `null` if there is none.
 	Problem *string `json:"problem"`
 
-	// In the order in which they are hashed.
+	// The audit records, in the order in which they are hashed.
 	Records []LinkedRecord `json:"records"`
 }
 
-// AuditRecord: One change by a person, or by the server on a person's behalf.
+// AuditRecord: An entry in the audit log: one change that a user made, or that the server made for a user.
 type AuditRecord struct {
 	// What was done: object and verb, such as `schedule.pause`.
 	Action string `json:"action"`
 
-	// Who: a name, `anonymous`, or `leader` for the server itself.
+	// Who made the change: a token or user name, `anonymous`, or `leader` for the server itself.
 	Actor string `json:"actor"`
 
-	// When it was done, on the cluster's clock.
+	// When the change was made, by the cluster's clock.
 	At time.Time `json:"at"`
 
 	// The provider's error, or the fields that a write replaced. `null` if the token cannot read payloads.
@@ -195,24 +197,24 @@ type AuditRecord struct {
 	// Name of the object.
 	ID string `json:"id"`
 
-	// The `X-Log-Index` of the write.
+	// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
 	LogIndex int64 `json:"log_index"`
 
-	// Kind of the object: the first half of `action`.
+	// The type of the object, which is the first part of `action`.
 	Object string `json:"object"`
 
-	// Why, in their words; `null`: they gave none.
+	// The reason that the user gave, or `null`.
 	Reason *string `json:"reason"`
 
-	// Id of the request, for support.
+	// Id of the request, for finding it in logs and audit records.
 	RequestID *string `json:"request_id"`
 
-	// Owner of the object, or the tenant itself; `null`: it belongs to none.
+	// The tenant that owns the object, or is the object. `null` if the object belongs to no tenant.
 	Tenant *string `json:"tenant"`
 }
 
-// Backfill: Request body of `:backfill`: runs the nominal times of a schedule from `from` to before `to`. Times
-// that already ran run again, unless the request has `skip_succeeded=true`.
+// Backfill: Request body of `:backfill`: runs a schedule's past times, from `from` up to but not including `to`.
+// Times that already ran run again, unless the request has `skip_succeeded=true`.
 type Backfill struct {
 	// Number of executions to create first. The backfill continues when each of them has been attempted.
 	Canary *int64 `json:"canary,omitempty"`
@@ -245,10 +247,10 @@ type Backlog struct {
 	// Executions that wait for their next attempt.
 	BackingOff int64 `json:"backing_off"`
 
-	// Executions that a worker has.
+	// Executions that workers are running.
 	Leased int64 `json:"leased"`
 
-	// Ready, but held back by a concurrency key.
+	// Executions that are due, but are waiting for a free slot of their concurrency key.
 	Parked int64 `json:"parked"`
 
 	// Executions that are due and are waiting for a worker, or are blocked by a pause, rate limit or other limit of
@@ -280,7 +282,104 @@ type BackupStatus struct {
 	SucceededAt *time.Time `json:"succeeded_at"`
 }
 
-// BlockedBy: What holds a step back.
+// Batch: A group of executions that is tracked as a whole. A schedule with `each` creates one batch for each run.
+type Batch struct {
+	// The batch's generated id; empty in a dry run. A run on every host has the same id as its execution.
+	BatchID string `json:"batch_id"`
+
+	// Why the batch cannot create an execution at the moment, such as a full quota. It keeps trying.
+	Blocked *string `json:"blocked"`
+
+	// The members, counted by state.
+	Counts BatchCounts `json:"counts"`
+
+	// When the batch was created.
+	CreatedAt *time.Time `json:"created_at"`
+
+	// Free text.
+	Description string `json:"description"`
+
+	// When the batch ended; `null` until then, and during a retry.
+	EndedAt *time.Time `json:"ended_at"`
+
+	// When the batch expires unless it is sealed; `null` if it is no longer open.
+	ExpiresAt *time.Time `json:"expires_at"`
+
+	// The batch's follow-ups.
+	FollowUps []BatchFollowUp `json:"follow_ups"`
+
+	// For a run on every host: one member for each host. Present only in a list with `view=full`.
+	Hosts []BatchMember `json:"hosts,omitempty"`
+
+	// Labels for filtering batches.
+	Labels map[string]string `json:"labels"`
+
+	// For a run on every host: its nominal time, or `null` if it was triggered manually.
+	NominalAt *time.Time `json:"nominal_at"`
+
+	// The default queue of its members.
+	Queue string `json:"queue"`
+
+	// For a run on every host: its schedule.
+	ScheduleID *string `json:"schedule_id"`
+
+	// `open` until the batch is sealed, then `running`. It ends as `succeeded`, `failed`, `cancelled` or `expired`.
+	State string `json:"state"`
+
+	// The tenant that owns the batch.
+	Tenant string `json:"tenant"`
+
+	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
+	// write, and only if there are any.
+	Warnings []Warning `json:"warnings,omitempty"`
+}
+
+// BatchCounts: The members of a batch, counted by state.
+type BatchCounts struct {
+	// Members that were cancelled, and hosts that were never started.
+	Cancelled int64 `json:"cancelled"`
+
+	// Members that were dead-lettered or expired, except missed hosts.
+	Failed int64 `json:"failed"`
+
+	// Hosts that did not start their execution in time.
+	Missed int64 `json:"missed"`
+
+	// Members that are waiting or running.
+	Open int64 `json:"open"`
+
+	// Hosts that wait for their turn because of `max_parallel`.
+	Pending int64 `json:"pending"`
+
+	// Members that succeeded.
+	Succeeded int64 `json:"succeeded"`
+
+	// All members: the sum of the other counts.
+	Total int64 `json:"total"`
+}
+
+// BatchFollowUp: A follow-up of a batch.
+type BatchFollowUp struct {
+	// The follow-up's execution; `null` if it has not been submitted.
+	ExecutionID *string `json:"execution_id"`
+
+	// `succeeded` for `on_success`, `failed` for `on_failure`, `ended` for `on_end`.
+	RunIf RunIf `json:"run_if"`
+}
+
+// BatchMember: One member of a batch.
+type BatchMember struct {
+	// The member's latest execution; `null` for a host that was not started.
+	ExecutionID *string `json:"execution_id"`
+
+	// The member's host, in a run on every host.
+	Host *string `json:"host"`
+
+	// `open`, `succeeded`, `failed` or `cancelled`. A host can also be `pending`, `missed` or `not_run`.
+	State string `json:"state"`
+}
+
+// BlockedBy: Why the next step of an operation on an external job cannot start.
 type BlockedBy string
 
 const BlockedByLimit BlockedBy = "limit"
@@ -346,10 +445,10 @@ type BrakeStatus struct {
 	// The current rate limit for leases; `null`: no limit.
 	Rate *Rate `json:"rate"`
 
-	// What it watches: `queue`, `kind` or `key`.
+	// The type of object that the circuit breaker protects: `queue`, `kind` or `key`.
 	Scope string `json:"scope"`
 
-	// When it last engaged; `null`: it is released.
+	// When the circuit breaker last engaged. `null` if it is released.
 	Since *time.Time `json:"since"`
 
 	// Whether the circuit breaker is released, engaged or opening.
@@ -362,31 +461,32 @@ type BufferDrop string
 const BufferDropNewest BufferDrop = "newest"
 const BufferDropOldest BufferDrop = "oldest"
 
-// Calendar: Local dates on which the schedules that name it do not fire. Dates override rules; including overrides
-// excluding.
+// Calendar: A list of local dates on which the schedules that use it do not fire. Single dates take precedence over
+// rules, and included days over excluded days.
 type Calendar struct {
-	// Its name; in a request, that of the path.
+	// The calendar's name. In a request, it must match the name in the path.
 	Calendar *string `json:"calendar,omitempty"`
 
-	// Free text for people.
+	// A human-readable description.
 	Description *string `json:"description,omitempty"`
 
-	// Single dates without occurrences, as `2026-12-24`.
+	// Single dates to exclude, such as `2026-12-24`.
 	ExcludeDates []string `json:"exclude_dates,omitempty"`
 
-	// Days of every year: day, month and weekday as in cron (`25 DEC *`, `* * SAT,SUN`), or `easter+1`.
+	// Days to exclude in every year. Write day, month and weekday as in cron (`25 DEC *`, `* * SAT,SUN`), or
+	// `easter+1`.
 	ExcludeRules []string `json:"exclude_rules,omitempty"`
 
-	// Counts the changes of its definition, from 1.
+	// Version of the calendar's definition, from 1.
 	Generation *int64 `json:"generation,omitempty"`
 
-	// Single dates that are not excluded, whatever the rest says.
+	// Single dates that are never excluded, even if another field excludes them.
 	IncludeDates []string `json:"include_dates,omitempty"`
 
 	// Exceptions from `exclude_rules`, written in the same way.
 	IncludeRules []string `json:"include_rules,omitempty"`
 
-	// Its ETag; checked if a request has it.
+	// The calendar's ETag. If a request includes it, the change applies only if the revision still matches.
 	Revision *string `json:"revision,omitempty"`
 
 	// Set by the server; ignored in requests.
@@ -398,10 +498,10 @@ type CalendarStatus struct {
 	// In a dry run: the schedules whose times would change.
 	Moves *Moves `json:"moves"`
 
-	// Some of them may still show times of an earlier definition.
+	// Whether the schedules' times are still being recomputed after the last change to the calendar.
 	Replanning bool `json:"replanning"`
 
-	// How many schedules name the calendar now.
+	// Number of schedules that use the calendar.
 	Schedules int64 `json:"schedules"`
 
 	// When this definition was written.
@@ -410,7 +510,7 @@ type CalendarStatus struct {
 
 // Cancel: Request body of `:cancel`; optional.
 type Cancel struct {
-	// What happens to an execution that is leased.
+	// How to cancel a running execution: `request` asks its worker to stop, and `now` ends its lease at once.
 	Mode *CancelMode `json:"mode,omitempty"`
 
 	// An optional human-readable reason, at most 1 KiB.
@@ -461,7 +561,7 @@ const CatchUpNone CatchUp = "none"
 const CatchUpLatest CatchUp = "latest"
 const CatchUpAll CatchUp = "all"
 
-// Cause: Why an execution exists.
+// Cause: Why an execution was created.
 type Cause string
 
 const CauseDue Cause = "due"
@@ -472,6 +572,51 @@ const CauseSubmitted Cause = "submitted"
 const CauseReplay Cause = "replay"
 const CauseNotification Cause = "notification"
 const CauseDependency Cause = "dependency"
+
+// Chain: The schedules that are connected by `after_schedules`, with their states in one run.
+type Chain struct {
+	// The nominal time of the run that is shown; `null` for a manual run, or if there is no run yet.
+	NominalAt *time.Time `json:"nominal_at"`
+
+	// The schedules, by `depth` and then by name, so parents come before their children.
+	Schedules []ChainedSchedule `json:"schedules"`
+
+	// For a manual run: the triggered execution that started it.
+	StartedBy *string `json:"started_by"`
+
+	// Whether schedules were left out because the chain has more than 200.
+	Truncated bool `json:"truncated"`
+}
+
+// ChainedSchedule: One schedule of a chain, with its state in one run.
+type ChainedSchedule struct {
+	// Its parents.
+	AfterSchedules []string `json:"after_schedules"`
+
+	// The parents that it is waiting for, or the parent that caused its skip.
+	BlockedBy []string `json:"blocked_by"`
+
+	// 0 for a schedule without parents, otherwise one more than its deepest parent.
+	Depth int64 `json:"depth"`
+
+	// Its execution in the run.
+	ExecutionID *string `json:"execution_id"`
+
+	// Why it was skipped, or why its execution ended.
+	Reason *string `json:"reason"`
+
+	// How its parents' runs must end; `null` if it has no parents.
+	RunIf *RunIf `json:"run_if"`
+
+	// The schedule's name.
+	ScheduleID string `json:"schedule_id"`
+
+	// `active`, `paused` or `completed`; `missing` for a parent that does not exist or that the token cannot access.
+	ScheduleState string `json:"schedule_state"`
+
+	// Its state in the run: the state of its execution, `awaiting_parents` or `skipped`; `null` if nothing is recorded.
+	State *string `json:"state"`
+}
 
 // ChangeAction: What a plan does to one resource.
 type ChangeAction string
@@ -485,10 +630,10 @@ const ChangeActionRelease ChangeAction = "release"
 
 // ChangeWindow: A recurring time in which changes may be applied.
 type ChangeWindow struct {
-	// When it opens.
+	// A cron expression for the times at which the window opens.
 	Cron string `json:"cron"`
 
-	// How long it stays open.
+	// How long the window stays open.
 	Duration Span `json:"duration"`
 
 	// The time zone for `cron`. Default: UTC.
@@ -546,7 +691,7 @@ type Channel struct {
 	Username *string `json:"username,omitempty"`
 }
 
-// ChannelStatus: Whether a channel delivers.
+// ChannelStatus: Whether a channel's notifications are being delivered.
 type ChannelStatus struct {
 	// When the channel last delivered a message.
 	DeliveredAt *time.Time `json:"delivered_at"`
@@ -554,7 +699,7 @@ type ChannelStatus struct {
 	// The latest error, while deliveries fail.
 	Error *string `json:"error"`
 
-	// Since when deliveries fail. `null`: the latest attempt did not fail.
+	// When deliveries started to fail. `null` if the latest attempt did not fail.
 	FailingSince *time.Time `json:"failing_since"`
 
 	// Reasons why the node could not deliver with this definition, such as a missing secret. Empty in lists.
@@ -575,13 +720,13 @@ type ChannelTest struct {
 
 // ChildPlan: Up to 1,000 changes of a larger plan.
 type ChildPlan struct {
-	// Those that are carried out.
+	// Number of changes that have been applied.
 	AppliedCount int64 `json:"applied_count"`
 
-	// Changes in it.
+	// Number of changes in the child plan.
 	ChangeCount int64 `json:"change_count"`
 
-	// SHA-256 of its changes; the parent's hash covers it.
+	// SHA-256 of the child plan's changes. The parent plan's hash includes it.
 	Hash string `json:"hash"`
 }
 
@@ -623,11 +768,11 @@ type Claim struct {
 	// execution is released without using an attempt. With `null`, no confirmation is needed.
 	StartConfirmationMS *int64 `json:"start_confirmation_ms,omitempty"`
 
-	// How long to wait for work, at most 60,000. Keep it to a third of `lease_ms`: a lease counts from when the claim
-	// was sent.
+	// How long to wait for work, at most 60,000. Keep it below a third of `lease_ms`, because a worker must count a
+	// lease's duration from when it sent the claim.
 	WaitMS *int64 `json:"wait_ms,omitempty"`
 
-	// Unique per process start; 1 to 200 characters.
+	// The worker's id, 1 to 200 characters. Use a new one each time the worker process starts.
 	WorkerID string `json:"worker_id"`
 }
 
@@ -645,7 +790,7 @@ type ClaimResult struct {
 	// How long to wait before the next claim.
 	PollAfterMS int64 `json:"poll_after_ms"`
 
-	// The leases are those of an earlier claim with the same `request_id`.
+	// Whether this response repeats the leases of an earlier claim with the same `request_id`.
 	Replayed bool `json:"replayed"`
 
 	// The results of the request's `reports`, in order.
@@ -661,19 +806,19 @@ type ClockNow struct {
 	// request.
 	LeftMS int64 `json:"left_ms"`
 
-	// What the clock shows now.
+	// The manual clock's new time.
 	Now time.Time `json:"now"`
 }
 
 // Cluster: The cluster as the responding node sees it.
 type Cluster struct {
-	// Last index applied here.
+	// The last Raft log index that this node has applied.
 	AppliedIndex *int64 `json:"applied_index"`
 
 	// The leader's clock, when this node leads.
 	Clock *LeaderClock `json:"clock"`
 
-	// Last index known to be committed.
+	// The last Raft log index that this node knows to be committed.
 	CommittedIndex *int64 `json:"committed_index"`
 
 	// The cluster's feature level. It rises automatically once every member supports a higher level, and never falls.
@@ -685,7 +830,7 @@ type Cluster struct {
 	// Whether the leader is ready to fire schedules and grant leases.
 	InOffice *bool `json:"in_office"`
 
-	// A change of members is under way.
+	// Whether a membership change is in progress.
 	Joint bool `json:"joint"`
 
 	// Last index in this node's log.
@@ -694,34 +839,34 @@ type Cluster struct {
 	// Id of the leader, as far as the node knows.
 	Leader *int64 `json:"leader"`
 
-	// Time of the replicated state on this node; `null` until somebody uses the cluster.
+	// The timestamp of the last write that this node applied. `null` until the cluster is first used.
 	LogTime *time.Time `json:"log_time"`
 
 	// The members of the cluster.
 	Members []Member `json:"members"`
 
-	// Id of the node that answered.
+	// Id of the responding node.
 	Node int64 `json:"node"`
 
-	// The cluster's pause.
+	// Who paused the whole cluster, when and why. `null` if it is not paused.
 	Paused *Paused `json:"paused"`
 
 	// Last index purged from the log.
 	PurgedIndex *int64 `json:"purged_index"`
 
-	// Milliseconds since a majority last confirmed the leader (on the leader).
+	// Milliseconds since a majority of the nodes last confirmed the leader. Only the leader reports it.
 	QuorumAckAgeMS *int64 `json:"quorum_ack_age_ms"`
 
-	// Last index of the snapshot kept for sending.
+	// The last Raft log index that this node's snapshot includes.
 	SnapshotIndex *int64 `json:"snapshot_index"`
 
-	// Raft term: grows with every election.
+	// The Raft term, a number that increases with every election.
 	Term int64 `json:"term"`
 
 	// Totals over all tenants.
 	Totals ClusterLimits `json:"totals"`
 
-	// Zone data release used for planning.
+	// The release of the IANA time zone database that schedules use.
 	Tzdata *string `json:"tzdata"`
 
 	// The node's Punctual version.
@@ -730,16 +875,16 @@ type Cluster struct {
 
 // ClusterLimits: Totals over all tenants and queues.
 type ClusterLimits struct {
-	// Leases that are live now.
+	// Number of executions that workers are running.
 	Leased int64 `json:"leased"`
 
-	// Executions that are not final.
+	// Number of executions that have not finished.
 	OpenExecutions int64 `json:"open_executions"`
 
 	// How many queues there are.
 	Queues int64 `json:"queues"`
 
-	// Schedules, completed ones too.
+	// Number of schedules, including completed ones.
 	Schedules int64 `json:"schedules"`
 
 	// How many tenants there are.
@@ -769,7 +914,7 @@ type CompleteItem struct {
 	// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
 	FencingToken int64 `json:"fencing_token"`
 
-	// Kept with the execution; at most 64 KiB.
+	// The job's result, stored with the execution; at most 64 KiB.
 	Result json.RawMessage `json:"result,omitempty"`
 }
 
@@ -792,7 +937,7 @@ type Concern struct {
 	// sync state.
 	Condition string `json:"condition"`
 
-	// How many executions, resources or plans it is about, where that is known; else 0.
+	// Number of affected executions, resources or plans. 0 if it is not known.
 	Count int64 `json:"count"`
 
 	// A human-readable description.
@@ -820,24 +965,24 @@ const ConcernObjectResources ConcernObject = "resources"
 const ConcernObjectProvider ConcernObject = "provider"
 const ConcernObjectPlans ConcernObject = "plans"
 
-// ControlSummary: Summary metrics of the control plane.
+// ControlSummary: Summary metrics of the resources that manifests manage.
 type ControlSummary struct {
-	// Age of the oldest of them.
+	// Age of the oldest plan that is waiting for approval.
 	ApprovalAgeMS int64 `json:"approval_age_ms"`
 
 	// Plans that wait for approval.
 	AwaitingApproval int64 `json:"awaiting_approval"`
 
-	// Operations whose step is due.
+	// Number of operations on external jobs whose next step is due.
 	Backlog int64 `json:"backlog"`
 
-	// How long the oldest of these steps has been due.
+	// How long the oldest due step of an operation has been waiting.
 	BacklogAgeMS int64 `json:"backlog_age_ms"`
 
 	// The counts of each collection, by its name.
 	Collections map[string]CollectionSummary `json:"collections"`
 
-	// Plans of the last hour that are denied, and operations that are, by rule.
+	// For each policy rule, the number of current operations and of plans from the last hour that it denies.
 	Denials map[string]int64 `json:"denials"`
 
 	// Age of the oldest drift that is not ignored.
@@ -846,11 +991,36 @@ type ControlSummary struct {
 	// All providers.
 	Providers []ProviderInstance `json:"providers"`
 
-	// Managed resources by `sync`; every state is listed.
+	// Number of managed resources in each sync state. Every state is listed.
 	Resources map[string]int64 `json:"resources"`
 
-	// Age of the oldest call whose outcome is unknown.
+	// Age of the oldest request to a provider whose outcome is unknown.
 	UnknownAgeMS int64 `json:"unknown_age_ms"`
+}
+
+// CreateBatch: A request to create a batch. All fields are optional.
+type CreateBatch struct {
+	// Free text, at most 1 KiB.
+	Description *string `json:"description,omitempty"`
+
+	// From 1s to 30d.
+	ExpiresAfter *Span `json:"expires_after,omitempty"`
+
+	// Labels for filtering batches, at most 32.
+	Labels map[string]string `json:"labels,omitempty"`
+
+	// An execution to submit once, when the batch ends in any state except `cancelled`.
+	OnEnd *SubmitExecution `json:"on_end,omitempty"`
+
+	// An execution to submit once, when the batch ends as `failed` or `expired`.
+	OnFailure *SubmitExecution `json:"on_failure,omitempty"`
+
+	// An execution to submit once, when all members have succeeded. A follow-up's payload is at most 64 KiB. It cannot
+	// have an id, a due time, a unique key or dependencies.
+	OnSuccess *SubmitExecution `json:"on_success,omitempty"`
+
+	// The default queue of the batch's members and follow-ups. A token needs access to this queue to see the batch.
+	Queue *string `json:"queue,omitempty"`
 }
 
 // CreateOperation: Request body that starts a bulk operation. Only `action` is required.
@@ -891,7 +1061,7 @@ type CreatePlan struct {
 	// Take over objects that exist and are not managed.
 	Adopt *bool `json:"adopt,omitempty"`
 
-	// Prune even without manifests, or more than half of the collection.
+	// Allow the plan to delete more than half of the collection, or to prune when there are no manifests.
 	AllowMassPrune *bool `json:"allow_mass_prune,omitempty"`
 
 	// Name of the set of manifests. A resource belongs to one collection.
@@ -900,20 +1070,20 @@ type CreatePlan struct {
 	// From 1m to 30d.
 	Hold *Span `json:"hold,omitempty"`
 
-	// In any order. Default: `[]`.
+	// The collection's manifests, in any order. Default: `[]`.
 	Manifests []Manifest `json:"manifests,omitempty"`
 
 	// Delete the resources of the collection that have no manifest.
 	Prune *bool `json:"prune,omitempty"`
 
-	// Where the manifests came from, such as a commit. Not part of the hash.
+	// Where the manifests came from, such as a commit. It does not affect the plan's hash.
 	SourceRef *string `json:"source_ref,omitempty"`
 
 	// Allow a version that was rolled back to be applied again.
 	Unpin *bool `json:"unpin,omitempty"`
 }
 
-// CreateRollback: Asks for a plan that goes back: exactly one of `plan` and `resource`.
+// CreateRollback: A request for a plan that restores earlier versions. Give exactly one of `plan` and `resource`.
 type CreateRollback struct {
 	// Id or hash of the plan whose applied changes are undone.
 	Plan *string `json:"plan,omitempty"`
@@ -954,7 +1124,8 @@ type CreateToken struct {
 	Token *string `json:"token,omitempty"`
 }
 
-// DayMatch: How two restricted day fields combine.
+// DayMatch: If a cron expression restricts both the day of the month and the weekday: whether a day must match both
+// or either.
 type DayMatch string
 
 const DayMatchAnd DayMatch = "and"
@@ -982,20 +1153,20 @@ type DeadLetterGroup struct {
 	// The type of the last error, or how the last attempt ended; `null` if the token cannot read errors.
 	ErrorType *string `json:"error_type"`
 
-	// Id of the latest one; `null`: it was discarded.
+	// Id of the group's latest dead letter. `null` if that one was discarded.
 	ExecutionID *string `json:"execution_id"`
 
-	// When the first of them ended.
+	// When the group's earliest dead letter failed.
 	FirstAt *time.Time `json:"first_at"`
 
 	// The group's name, for the `group` parameter of list requests. The all-zero name collects dead letters for which
 	// no group could be added.
 	Group string `json:"group"`
 
-	// Kind of the latest one.
+	// The job kind of the group's latest dead letter.
 	Kind *string `json:"kind"`
 
-	// When the latest of them ended.
+	// When the group's latest dead letter failed.
 	LastAt *time.Time `json:"last_at"`
 
 	// The first line of the error, with `#` in place of words that contain a number and `…` in place of quoted text.
@@ -1007,7 +1178,7 @@ type DeadLetterGroup struct {
 	// Number of dead letters since `recent_since`.
 	RecentCount int64 `json:"recent_count"`
 
-	// Start of the latest run of dead letters without a gap of more than an hour.
+	// Start of the latest series of failures. A gap of more than an hour starts a new series.
 	RecentSince *time.Time `json:"recent_since"`
 }
 
@@ -1029,7 +1200,7 @@ type DeadLetterLimit struct {
 
 // DeadLetterResult: The result for one dead letter.
 type DeadLetterResult struct {
-	// Id as it was sent.
+	// The dead letter's id, from the request.
 	ExecutionID string `json:"execution_id"`
 
 	// Id of the replay; `null` after a discard, an error or a dry run.
@@ -1041,7 +1212,7 @@ type DeadLetterResult struct {
 
 // DeadLetterResults: Response body of `dead-letters:replay` and `:discard`.
 type DeadLetterResults struct {
-	// One for each id, in request order.
+	// One result for each id, in request order.
 	Items []DeadLetterResult `json:"items"`
 
 	// The operation that was started for a filter.
@@ -1071,22 +1242,22 @@ const DialectUnix Dialect = "unix"
 const DialectQuartz Dialect = "quartz"
 const DialectEventbridge Dialect = "eventbridge"
 
-// Drift: A change that no plan made.
+// Drift: A change to a managed resource that was not made through its manifest.
 type Drift struct {
-	// What is done about it.
+	// How Punctual responds to the change.
 	Class DriftClass `json:"class"`
 
-	// `before` is desired, `after` is observed.
+	// The fields that differ. `before` is the value in the manifest, and `after` is the actual value.
 	Fields []PlanField `json:"fields"`
 
-	// What happened.
+	// The type of the change.
 	Kind DriftKind `json:"kind"`
 
-	// When it was found.
+	// When the change was detected.
 	Since time.Time `json:"since"`
 }
 
-// DriftClass: What is done about drift.
+// DriftClass: How Punctual responds when an external job differs from its manifest.
 type DriftClass string
 
 const DriftClassAutomatic DriftClass = "automatic"
@@ -1103,14 +1274,14 @@ const DriftKindIneffective DriftKind = "ineffective"
 const DriftKindMissing DriftKind = "missing"
 const DriftKindDuplicate DriftKind = "duplicate"
 
-// DSTGap: What happens to a local time that does not exist.
+// DSTGap: What happens to a run whose local time is skipped by a daylight saving change.
 type DSTGap string
 
 const DSTGapRunAfter DSTGap = "run_after"
 const DSTGapShift DSTGap = "shift"
 const DSTGapSkip DSTGap = "skip"
 
-// DSTOverlap: Which pass of a repeated local time fires.
+// DSTOverlap: Which run fires when a daylight saving change makes a local time occur twice.
 type DSTOverlap string
 
 const DSTOverlapFirst DSTOverlap = "first"
@@ -1128,13 +1299,16 @@ type Execution struct {
 	// Executions that must end first.
 	After []string `json:"after"`
 
-	// The first attempt and the latest others, oldest first; the last one may be under way.
+	// The first attempt and the most recent ones, oldest first. The last one may still be running.
 	Attempts []Attempt `json:"attempts"`
 
 	// Number of attempts used so far.
 	AttemptsStarted int64 `json:"attempts_started"`
 
-	// Who asked for it to be cancelled, when and why.
+	// The batch that the execution is a member of.
+	BatchID *string `json:"batch_id,omitempty"`
+
+	// Who requested the execution's cancellation, when and why.
 	Cancel *CancelRequested `json:"cancel"`
 
 	// Why the execution was created, such as a schedule's occurrence or a submission.
@@ -1143,11 +1317,15 @@ type Execution struct {
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key"`
 
-	// When it was created.
+	// When the execution was created.
 	CreatedAt *time.Time `json:"created_at"`
 
 	// When the first attempt is due.
 	DueAt *time.Time `json:"due_at"`
+
+	// `host` if the execution stands for a whole run on every host. No worker gets it. It ends with the batch that has
+	// the same id.
+	Each *string `json:"each,omitempty"`
 
 	// Identifies dead letters with a similar error. Pass it as the `group` parameter of a list request.
 	ErrorGroup *string `json:"error_group"`
@@ -1161,8 +1339,14 @@ type Execution struct {
 	// When the execution reached a final state.
 	FinishedAt *time.Time `json:"finished_at"`
 
-	// Generation of the schedule's definition that it was created with.
+	// The batch whose follow-up the execution is.
+	FollowUpOf *string `json:"follow_up_of,omitempty"`
+
+	// The version (`generation`) of the schedule's definition from which the execution was created.
 	Generation *int64 `json:"generation"`
+
+	// The host that the execution is for, in a run on every host.
+	Host *string `json:"host,omitempty"`
 
 	// Distinguishes the execution's schedule from an earlier schedule with the same name.
 	Incarnation *int64 `json:"incarnation"`
@@ -1182,10 +1366,10 @@ type Execution struct {
 	// Number of leases that ended without a report or were revoked.
 	LeaseLosses int64 `json:"lease_losses"`
 
-	// When it may be leased again, while it is backing off.
+	// When the next attempt may start, if the execution is waiting to be retried.
 	NextAttemptAt *time.Time `json:"next_attempt_at"`
 
-	// Nominal time of its occurrence; `null`: submitted, or fired by hand.
+	// The scheduled time of this run, before jitter. `null` if it was submitted directly or triggered manually.
 	NominalAt *time.Time `json:"nominal_at"`
 
 	// Notifications to send when the execution finishes. Absent if there are none.
@@ -1197,13 +1381,13 @@ type Execution struct {
 	// What happens to this execution if `run_if` is not met.
 	Otherwise *Otherwise `json:"otherwise"`
 
-	// Given to the worker; left out in the basic view.
+	// The job's input, which the worker receives. Omitted in the basic view.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
 	// Workers that get the first chance to claim the execution.
 	Prefers *Preference `json:"prefers,omitempty"`
 
-	// 0 to 9; 9 goes first.
+	// Priority from 0 to 9. Higher priorities run first.
 	Priority int64 `json:"priority"`
 
 	// Last progress that a worker reported, at most 16 KiB.
@@ -1236,13 +1420,13 @@ type Execution struct {
 	// How the executions in `after` must finish; `null` if there are none.
 	RunIf *RunIf `json:"run_if"`
 
-	// Name of its schedule; `null`: submitted directly.
+	// Name of the schedule that created the execution. `null` if it was submitted directly.
 	ScheduleID *string `json:"schedule_id"`
 
 	// Number of failures that did not count as attempts because a circuit breaker was engaged.
 	Spared int64 `json:"spared"`
 
-	// When it was leased for the first time.
+	// When a worker first leased the execution.
 	StartedAt *time.Time `json:"started_at"`
 
 	// The current state. `succeeded`, `cancelled`, `dead_lettered` and `expired` are final.
@@ -1251,13 +1435,13 @@ type Execution struct {
 	// When the execution entered this state.
 	StateSince *time.Time `json:"state_since"`
 
-	// Tenant that owns it.
+	// The tenant that owns the execution.
 	Tenant string `json:"tenant"`
 
 	// Time limits for the execution.
 	Timeouts Timeouts `json:"timeouts"`
 
-	// W3C trace context of its creator.
+	// W3C trace context of the request that created the execution.
 	Traceparent *string `json:"traceparent"`
 
 	// Whether the error, result or progress was truncated to its size limit.
@@ -1292,20 +1476,20 @@ const ExecutionStateExpired ExecutionState = "expired"
 
 // ExplainedGate: A condition that must be met before work can run.
 type ExplainedGate struct {
-	// Open executions that stand in the way, at most 10.
+	// Ids of the executions that must finish first, at most 10.
 	Blockers []string `json:"blockers"`
 
-	// Who closed the gate.
+	// Who set the pause or limit that blocks work.
 	By *string `json:"by"`
 
-	// Why something waits here, in one sentence; `null`: nothing does.
+	// A sentence that explains why this check blocks work. `null` if it does not.
 	Detail *string `json:"detail"`
 
-	// Its name: `due`, `backoff`, `overlap`, `after`, `cluster_pause`, `tenant_pause`, `queue_pause`, `kind_pause`,
-	// `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`, `cluster_throttle`,
-	// `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`, `kind_brake`, `key_brake`,
-	// `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`, `completed`, `quota`. The
-	// list grows.
+	// Its name: `due`, `backoff`, `overlap`, `after`, `hosts`, `cluster_pause`, `tenant_pause`, `queue_pause`,
+	// `kind_pause`, `key_pause`, `queue_access`, `key_limit`, `queue_key_limit`, `queue_limit`, `tenant_limit`,
+	// `cluster_throttle`, `tenant_throttle`, `queue_throttle`, `kind_throttle`, `key_throttle`, `queue_brake`,
+	// `kind_brake`, `key_brake`, `queue_rate`, `tenant_rate`, `key_rate`, `worker`; of schedules also `schedule_pause`,
+	// `completed`, `parents`, `quota`. The list grows.
 	Gate string `json:"gate"`
 
 	// The limit that is reached.
@@ -1317,7 +1501,7 @@ type ExplainedGate struct {
 	// The reason that the user gave.
 	Reason *string `json:"reason"`
 
-	// When the gate closed.
+	// When this check started to block work.
 	Since *time.Time `json:"since"`
 
 	// The earliest time at which the gate opens automatically; `null` if it opens only when other work ends or a user
@@ -1331,7 +1515,7 @@ type ExplainedGate struct {
 // Explanation: Response body of `:explain`: what an execution, a schedule or a queue is waiting for. The scheduler
 // uses the same checks (gates) to grant leases.
 type Explanation struct {
-	// Time of the cluster at which this was true.
+	// The cluster's time when the explanation was created.
 	At *time.Time `json:"at"`
 
 	// All gates, in the order in which they are checked.
@@ -1343,7 +1527,7 @@ type Explanation struct {
 	// When the object entered this state.
 	Since *time.Time `json:"since"`
 
-	// State of the execution or schedule; of a queue `active` or `paused`.
+	// The state of the execution or schedule. For a queue, it is `active` or `paused`.
 	State string `json:"state"`
 
 	// A one-sentence summary.
@@ -1353,7 +1537,7 @@ type Explanation struct {
 	// it. Only the first entries are listed.
 	Waiting []WaitingWork `json:"waiting"`
 
-	// The first gate that holds it back; `null`: none does.
+	// The first check (gate) that blocks the object. `null` if none does.
 	WaitingFor *ExplainedGate `json:"waiting_for"`
 }
 
@@ -1362,7 +1546,7 @@ type FailItem struct {
 	// The lease's attempt number.
 	Attempt int64 `json:"attempt"`
 
-	// What went wrong; kept with the attempt.
+	// The error, which is stored with the attempt.
 	Error *WorkerError `json:"error,omitempty"`
 
 	// The lease's execution id.
@@ -1374,7 +1558,7 @@ type FailItem struct {
 	// A retry delay that overrides the retry policy's, limited to `max_backoff`.
 	RetryInMS *int64 `json:"retry_in_ms,omitempty"`
 
-	// `false`: dead-letter at once.
+	// With `false`, the execution is not retried, and becomes a dead letter at once.
 	Retryable *bool `json:"retryable,omitempty"`
 }
 
@@ -1400,7 +1584,7 @@ type Feed struct {
 	Retention *Span `json:"retention,omitempty"`
 }
 
-// FeedEvent: One change.
+// FeedEvent: One event of the change feed, which describes one change to an object.
 type FeedEvent struct {
 	// Object and verb, such as `execution.succeeded` or `schedule.pause`.
 	Action string `json:"action"`
@@ -1423,10 +1607,10 @@ type FeedEvent struct {
 	// Name of the object.
 	ID string `json:"id"`
 
-	// Kind of the work.
+	// The execution's job kind.
 	Kind *string `json:"kind"`
 
-	// The `X-Log-Index` of the write.
+	// Position of the change in the Raft log. The write's response had the same value in `X-Log-Index`.
 	LogIndex int64 `json:"log_index"`
 
 	// The execution's queue. This field and the following ones are `null` in events that are audit records.
@@ -1435,13 +1619,13 @@ type FeedEvent struct {
 	// The reason that the user gave.
 	Reason *string `json:"reason"`
 
-	// Id of the request, for support.
+	// Id of the request, for finding it in logs and audit records.
 	RequestID *string `json:"request_id"`
 
-	// Its schedule, if it has one.
+	// The execution's schedule, if it has one.
 	ScheduleID *string `json:"schedule_id"`
 
-	// Owner of the object, or the tenant itself; `null`: it belongs to none.
+	// The tenant that owns the object, or is the object. `null` if the object belongs to no tenant.
 	Tenant *string `json:"tenant"`
 
 	// The worker that ran that attempt.
@@ -1450,10 +1634,10 @@ type FeedEvent struct {
 
 // FeedEvents: Response to a poll of the change feed.
 type FeedEvents struct {
-	// Oldest first.
+	// The events, oldest first.
 	Events []FeedEvent `json:"events"`
 
-	// The end of the feed was not reached: ask again at once.
+	// Whether more events are available. If so, send the next request at once.
 	More bool `json:"more"`
 
 	// Pass this as `after` in the next request. It also advances past events that the filters exclude.
@@ -1462,7 +1646,7 @@ type FeedEvents struct {
 
 // FieldError: An error in one field of a request.
 type FieldError struct {
-	// The broken rule, in snake_case.
+	// A code for the check that failed, in `snake_case`.
 	Code string `json:"code"`
 
 	// What is wrong and what to write instead.
@@ -1474,14 +1658,14 @@ type FieldError struct {
 
 // Figure: One metric of the leader.
 type Figure struct {
-	// Its name, as in `/metrics` without the prefix, with its labels.
+	// The metric's name and labels, as in `/metrics` but without the prefix.
 	Name string `json:"name"`
 
-	// Its value, in the unit that its name says.
+	// The metric's value, in the unit that its name ends with.
 	Value float64 `json:"value"`
 }
 
-// FinalReason: Why an execution is final.
+// FinalReason: Why an execution finished.
 type FinalReason string
 
 const FinalReasonCompleted FinalReason = "completed"
@@ -1509,7 +1693,7 @@ type Forecast struct {
 	// The schedules with the most occurrences in these minutes; at most 100.
 	Busiest []ForecastSchedule `json:"busiest"`
 
-	// How many of them were read.
+	// Number of schedules that were examined for the forecast.
 	Examined int64 `json:"examined"`
 
 	// Occurrences that become due in each minute.
@@ -1518,16 +1702,16 @@ type Forecast struct {
 	// Whether `minutes` is an estimate from the examined schedules. If so, `busiest` is incomplete.
 	Sampled bool `json:"sampled"`
 
-	// How many schedules the tenants have.
+	// Total number of schedules in the selected tenants.
 	Schedules int64 `json:"schedules"`
 
 	// Beginning of the first minute.
 	Start time.Time `json:"start"`
 }
 
-// ForecastSchedule: What one schedule adds to a forecast.
+// ForecastSchedule: The number of runs that one schedule contributes to a forecast.
 type ForecastSchedule struct {
-	// How often it fires in these minutes.
+	// Number of times that the schedule fires in the forecast period.
 	Occurrences int64 `json:"occurrences"`
 
 	// Queue of its executions.
@@ -1540,12 +1724,12 @@ type ForecastSchedule struct {
 	Tenant string `json:"tenant"`
 }
 
-// Generation: One definition of a schedule, present or earlier.
+// Generation: The current or an earlier version of a schedule's definition.
 type Generation struct {
 	// Whether this is the current definition.
 	Current bool `json:"current"`
 
-	// Its number, from 1.
+	// The version number, from 1.
 	Generation int64 `json:"generation"`
 
 	// The schedule's last revision with this definition.
@@ -1563,7 +1747,7 @@ type Health struct {
 	// The checks that were run.
 	Checks []HealthCheck `json:"checks"`
 
-	// `ok`, or why not.
+	// `ok` if all checks passed, otherwise a word for the problem.
 	Status string `json:"status"`
 }
 
@@ -1577,6 +1761,31 @@ type HealthCheck struct {
 
 	// Whether the check passed.
 	Ok bool `json:"ok"`
+}
+
+// Host: A value of the worker label `host` that the cluster has seen.
+type Host struct {
+	// When a worker on the host was first seen.
+	FirstSeenAt *time.Time `json:"first_seen_at"`
+
+	// When the host is forgotten unless it is seen again.
+	ForgetAt *time.Time `json:"forget_at"`
+
+	// The value of the label.
+	Host string `json:"host"`
+
+	// The labels of the host's workers. Different values of one label are joined with commas.
+	Labels map[string]string `json:"labels"`
+
+	// When a worker on the host was last seen. Updated about once a minute.
+	LastSeenAt *time.Time `json:"last_seen_at"`
+
+	// The queues that its workers claim from; `*` means every queue.
+	Queues []string `json:"queues"`
+
+	// Whether a worker on the host serves all tenants. Only a token for all tenants can retire such a host, or see that
+	// worker's labels and queues.
+	Shared bool `json:"shared"`
 }
 
 // HTTPCall: The request that an HTTP job sends.
@@ -1659,7 +1868,7 @@ type KeyLimits struct {
 	// Number of slots. Each lease uses one, or its `key_slots`; other executions wait. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
 
-	// Executions parked at `max_leased` now. Set by the server.
+	// Number of executions that are waiting for a free slot. Set by the server.
 	Parked *int64 `json:"parked,omitempty"`
 
 	// Who paused it, when and why; `null`: it is not paused. Set by the server.
@@ -1668,7 +1877,8 @@ type KeyLimits struct {
 	// Rate limit for granting leases; other executions wait. `null`: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
-	// Executions that are due and not parked, among the tenant's 10,000 newest open ones. Set by the server, in reads.
+	// Number of executions that are due and are not waiting for a slot. Only the tenant's 10,000 newest open executions
+	// are counted. Set by the server, in responses to reads.
 	Ready *int64 `json:"ready,omitempty"`
 }
 
@@ -1677,19 +1887,19 @@ type KindPause struct {
 	// Name of the kind.
 	Kind string `json:"kind"`
 
-	// Who paused it, when and why; `null`: it is not paused.
+	// Who paused it, when and why. `null` if it is not paused.
 	Paused *Paused `json:"paused"`
 }
 
-// LastOutcome: One of the last outcomes.
+// LastOutcome: The outcome of a recent execution of a schedule.
 type LastOutcome struct {
 	// Id of its execution.
 	ExecutionID string `json:"execution_id"`
 
-	// When it became final.
+	// When the execution finished.
 	FinishedAt *time.Time `json:"finished_at"`
 
-	// Which occurrence; `null`: triggered by hand.
+	// The scheduled time of the run. `null` if it was triggered manually.
 	NominalAt *time.Time `json:"nominal_at"`
 
 	// Final state of its execution.
@@ -1720,13 +1930,20 @@ type Lease struct {
 	// Number of the attempt, from 1.
 	Attempt int64 `json:"attempt"`
 
-	// Why the execution exists: its occurrence came, or somebody asked for it.
+	// For a follow-up: its batch, as it is now.
+	Batch *Batch `json:"batch,omitempty"`
+
+	// The batch that the execution is a member of. The job can add members by submitting with
+	// `?batch=ID&added_by=ITS_OWN_ID`.
+	BatchID *string `json:"batch_id,omitempty"`
+
+	// Why the execution was created, such as a schedule's occurrence or a submission.
 	Cause Cause `json:"cause"`
 
 	// When the attempt timeout or the total timeout ends this attempt, whichever is first; `null` if neither is set.
 	DeadlineAt *time.Time `json:"deadline_at"`
 
-	// When it was to run: nominal time plus jitter, or what the submission said.
+	// When the execution became due: the scheduled time plus jitter, or the time that the submission gave.
 	DueAt *time.Time `json:"due_at"`
 
 	// Id of the execution. Send it with `attempt` and `fencing_token` in every request about this lease.
@@ -1735,13 +1952,17 @@ type Lease struct {
 	// Time left on the lease when the response was created.
 	ExpiresInMS int64 `json:"expires_in_ms"`
 
-	// The fencing token; hand it to every system that the work touches.
+	// A number that grows with each new lease. Pass it to the systems that the job writes to, so that they can reject
+	// an older attempt.
 	FencingToken int64 `json:"fencing_token"`
 
-	// Generation of the schedule's definition that it was created with.
+	// The version (`generation`) of the schedule's definition from which the execution was created.
 	Generation *int64 `json:"generation"`
 
-	// What kind of work it is: the name of the handler that it needs.
+	// The host that the execution is for, in a run on every host.
+	Host *string `json:"host,omitempty"`
+
+	// The job kind, which names the handler to run.
 	Kind string `json:"kind"`
 
 	// Labels of the execution.
@@ -1756,31 +1977,36 @@ type Lease struct {
 	// Duration of the lease. Each renewal restarts this duration.
 	LeaseMS int64 `json:"lease_ms"`
 
-	// Attempts that its retry policy allows in all.
+	// Total number of attempts that the retry policy allows.
 	MaxAttempts int64 `json:"max_attempts"`
 
-	// Nominal time of its occurrence, the same in every attempt; `null`: submitted, or fired by hand.
+	// The scheduled time of this run, the same in every attempt. `null` if it was submitted directly or triggered
+	// manually.
 	NominalAt *time.Time `json:"nominal_at"`
 
-	// What to work on, as it was submitted; at most 256 KiB.
+	// The executions that this one ran after, with their results: the runs of its schedule's parents, or the executions
+	// in its `after`.
+	Parents []ParentResult `json:"parents,omitempty"`
+
+	// The job's input, as it was submitted; at most 256 KiB.
 	Payload json.RawMessage `json:"payload"`
 
-	// Error that the attempt before reported; `null`: none.
+	// The error of the previous attempt, or `null`.
 	PreviousError json.RawMessage `json:"previous_error"`
 
 	// The last progress that an earlier attempt reported, at most 16 KiB. Use it to resume the work.
 	Progress json.RawMessage `json:"progress"`
 
-	// Queue that it was claimed from.
+	// The queue from which the execution was claimed.
 	Queue string `json:"queue"`
 
-	// Name of its schedule; `null`: submitted directly.
+	// Name of the schedule that created the execution. `null` if it was submitted directly.
 	ScheduleID *string `json:"schedule_id"`
 
-	// Tenant that owns it.
+	// The tenant that owns the execution.
 	Tenant string `json:"tenant"`
 
-	// W3C trace context of its creator.
+	// W3C trace context of the request that created the execution.
 	Traceparent *string `json:"traceparent"`
 }
 
@@ -1804,13 +2030,13 @@ type Limit struct {
 	// Greatest allowed value.
 	Max int64 `json:"max"`
 
-	// Least allowed value; `null`: zero.
+	// The smallest allowed value. `null` means zero.
 	Min *int64 `json:"min"`
 
-	// Its name, in snake_case, such as `payload_bytes`.
+	// The limit's name, such as `payload_bytes`.
 	Name string `json:"name"`
 
-	// What it counts: `bytes`, `items`, `ms`, `characters`, `levels`, `thousandths`, `percent`.
+	// The unit of `min` and `max`: `bytes`, `items`, `ms`, `characters`, `levels`, `thousandths` or `percent`.
 	Unit string `json:"unit"`
 }
 
@@ -1819,7 +2045,7 @@ type Limits struct {
 	// Default values of omitted fields and parameters, keyed by `Type.field` or `query.parameter`.
 	Defaults map[string]json.RawMessage `json:"defaults"`
 
-	// All of them, in order of their names.
+	// All limits, sorted by name.
 	Limits []Limit `json:"limits"`
 }
 
@@ -1828,10 +2054,10 @@ type LinkedRecord struct {
 	// Object and verb, such as `schedule.pause`.
 	Action string `json:"action"`
 
-	// Who did it.
+	// Who made the change.
 	Actor string `json:"actor"`
 
-	// When it was done, on the cluster's clock.
+	// When the change was made, by the cluster's clock.
 	At time.Time `json:"at"`
 
 	// The reason that the user gave.
@@ -1902,7 +2128,8 @@ type LogItemResult struct {
 
 // LogLimit: How much of each attempt's log a queue keeps.
 type LogLimit struct {
-	// A longer log keeps its start and its end. 0 turns logs off; `null` means the default, 1 MiB.
+	// Maximum size of an attempt's log. Of a longer log, the start and the end are kept. 0 turns logs off; `null` means
+	// the default, 1 MiB.
 	MaxBytes *int64 `json:"max_bytes,omitempty"`
 }
 
@@ -1914,7 +2141,7 @@ type LogPage struct {
 	// The log is complete: nothing will follow this page.
 	Finished bool `json:"finished"`
 
-	// More output can be read now.
+	// Whether more output can be read at once.
 	More bool `json:"more"`
 
 	// Where the next page starts. It is valid on every node.
@@ -1934,53 +2161,54 @@ const LostReasonFailed LostReason = "failed"
 const LostReasonSucceeded LostReason = "succeeded"
 const LostReasonUnknown LostReason = "unknown"
 
-// Manifest: What one object should be.
+// Manifest: The desired state of one object, such as a schedule or a queue.
 type Manifest struct {
-	// A name by which policies select it, such as `prod`.
+	// Free text by which policies can select the resource, such as `prod`.
 	Class *string `json:"class,omitempty"`
 
-	// At a provider: the job is there and disabled.
+	// For an external job: keep the job at the provider, but disabled.
 	Disabled *bool `json:"disabled,omitempty"`
 
-	// At a provider: what is done about drift. Left out: `approval` for a missing job and for classes that begin with
-	// `prod`, otherwise `automatic`.
+	// For an external job: what to do when someone changes it at the provider. The default is `approval` if the job was
+	// deleted or its `class` begins with `prod`, and otherwise `automatic`.
 	Drift *DriftClass `json:"drift,omitempty"`
 
-	// It is changed only if it has this version; 0: only if it is not managed yet.
+	// Change the resource only if it has this version. 0 means that it must not be managed yet.
 	ExpectedVersion *int64 `json:"expected_version,omitempty"`
 
-	// At a provider: the job's name there. Default: one is made from `name`.
+	// For an external job: its name at the provider. By default, it is derived from `name`.
 	ExternalName *string `json:"external_name,omitempty"`
 
-	// At a provider: members of `spec` in which a difference is no drift.
+	// For an external job: fields of `spec` that may differ at the provider without counting as drift.
 	IgnoreFields []string `json:"ignore_fields,omitempty"`
 
-	// What it describes. A request may also say `Channel`. In responses, a channel has no `kind`, and its `name` is
-	// `Channel/tenant/name`; requests may use that form too.
+	// The kind of object. A request can also use `Channel`. In responses, a channel has no `kind`, and its `name` is
+	// `Channel/tenant/name`; requests can use that form too.
 	Kind *ResourceKind `json:"kind"`
 
-	// `tenant/name` for a schedule, a calendar or a channel.
+	// The object's name. For a schedule, a calendar or a channel, write `tenant/name`.
 	Name string `json:"name"`
 
-	// A prune stops managing it instead of deleting it.
+	// When the resource is pruned, keep the object and stop managing it, instead of deleting it.
 	Orphan *bool `json:"orphan,omitempty"`
 
-	// A prune leaves it as it is.
+	// Never delete the resource, even if its manifest is removed and the plan uses `prune`.
 	Protect *bool `json:"protect,omitempty"`
 
 	// The `Provider` that runs a schedule. Default: `native`, this scheduler. Changing it moves the schedule.
 	Provider *string `json:"provider,omitempty"`
 
-	// Another name by which policies select it.
+	// The resource's region: free text by which policies can select it.
 	Region *string `json:"region,omitempty"`
 
-	// The body of the object's `PUT`, a `PolicySpec`, a `ProviderSpec`, or a job in the form of its provider.
+	// The object's definition: the body of its `PUT` request, a `PolicySpec`, a `ProviderSpec`, or an external job in
+	// its provider's format.
 	Spec json.RawMessage `json:"spec,omitempty"`
 }
 
 // Member: A node of the cluster.
 type Member struct {
-	// Base URL of its API.
+	// Base URL of the node's API.
 	API string `json:"api"`
 
 	// Milliseconds by which its wall clock is ahead of the responding node's, measured within the last seconds.
@@ -1989,26 +2217,26 @@ type Member struct {
 	// The highest feature level that the node supports, as reported within the last few seconds.
 	FeatureLevel *int64 `json:"feature_level"`
 
-	// It leads, as far as the responding node knows.
+	// Whether the node is the leader, as far as the responding node knows.
 	Leader bool `json:"leader"`
 
-	// The `node_id` in its configuration.
+	// The `node_id` in the node's configuration.
 	Name int64 `json:"name"`
 
 	// The node's id: its `node_id`, or an id generated when it replaced a lost disk.
 	Node int64 `json:"node"`
 
-	// Host and port of its peer listener.
+	// The host and port on which the node listens for other nodes.
 	Peer string `json:"peer"`
 
 	// Last log index known to be replicated to this node. Only the leader reports it.
 	ReplicatedIndex *int64 `json:"replicated_index"`
 
-	// It votes, and counts for a majority.
+	// Whether the node votes in elections and counts towards the majority.
 	Voter bool `json:"voter"`
 }
 
-// Misfire: What to do with occurrences that are later than the threshold.
+// Misfire: What to do with runs that were missed by more than the misfire threshold, for example in an outage.
 type Misfire string
 
 const MisfireSkip Misfire = "skip"
@@ -2020,7 +2248,7 @@ type MisfirePolicy struct {
 	// Maximum number of executions created for one period of missed occurrences, 1 to 10,000. For `fire_all` only.
 	CatchUpMax *int64 `json:"catch_up_max,omitempty"`
 
-	// Occurrences created in a span while catching up, as `count/unit` with unit `s`, `m` or `h`. For `fire_all` only.
+	// How fast missed runs are created, as `count/unit` with the unit `s`, `m` or `h`. For `fire_all` only.
 	CatchUpRate *string `json:"catch_up_rate,omitempty"`
 
 	// From 0s to 365d.
@@ -2035,10 +2263,10 @@ type MisfirePolicy struct {
 
 // Move: The first occurrence of a schedule that would differ.
 type Move struct {
-	// Its nominal time with the change; `null`: there is none.
+	// The scheduled time with the change. `null` if there would be no run.
 	After *time.Time `json:"after"`
 
-	// Its nominal time without the change; `null`: there is none.
+	// The scheduled time without the change. `null` if there would be no run.
 	Before *time.Time `json:"before"`
 
 	// Name of the schedule.
@@ -2048,12 +2276,13 @@ type Move struct {
 	Tenant string `json:"tenant"`
 }
 
-// Moves: Schedules that a change would make fire at other times within a year.
+// Moves: The schedules whose times within the next year would be different after a change to a calendar or to time
+// zone data.
 type Moves struct {
-	// By tenant, then by name.
+	// The affected schedules, sorted by tenant and name.
 	Items []Move `json:"items"`
 
-	// Not all schedules were examined: repeat the dry run with this as `cursor`.
+	// Set if not all schedules were examined. To continue, repeat the dry run with this value as `cursor`.
 	NextCursor *string `json:"next_cursor"`
 }
 
@@ -2062,25 +2291,25 @@ type Mutation struct {
 	// Abandon the request this long after sending the report.
 	DeadlineMS int64 `json:"deadline_ms"`
 
-	// Delete it; otherwise create or replace it.
+	// Whether to delete the job. If `false`, create or replace it.
 	Delete bool `json:"delete"`
 
-	// Whether it is switched on.
+	// Whether the job is enabled.
 	Enabled bool `json:"enabled"`
 
 	// A fencing value. Store it, even after a deletion, and reject lower values. A retry has the same value.
 	Fence int64 `json:"fence"`
 
-	// The job.
+	// The job's name at the provider.
 	Name string `json:"name"`
 
-	// The marker to keep with it: one word.
+	// A single word that identifies the job's owner. Store it with the job.
 	Owner string `json:"owner"`
 
-	// Its whole definition.
+	// The job's complete definition.
 	Spec json.RawMessage `json:"spec"`
 
-	// Idempotency token, 32 hexadecimal digits. Calls with one token differ only in `deadline_ms`.
+	// Idempotency token, 32 hexadecimal digits. Requests with the same token differ only in `deadline_ms`.
 	Token string `json:"token"`
 
 	// The version of the resource.
@@ -2089,37 +2318,38 @@ type Mutation struct {
 
 // NewToken: A token with its secret. The secret is shown only once.
 type NewToken struct {
-	// What to send: `Authorization: Bearer …`. Nobody can read it again.
+	// The secret, to be sent as `Authorization: Bearer …`. It cannot be read again later.
 	Secret string `json:"secret"`
 
-	// Its name and rights, as lists show them.
+	// The token's name and permissions.
 	Token Token `json:"token"`
 }
 
 // NextOccurrence: An occurrence that is planned, and when it is due.
 type NextOccurrence struct {
-	// Nominal time plus jitter.
+	// When the run may start: the scheduled time plus jitter.
 	DueAt time.Time `json:"due_at"`
 
-	// The nominal time on the wall clock of the rule's zone.
+	// The scheduled time as local time in the rule's time zone.
 	Local string `json:"local"`
 
-	// The instant that the calendar gives.
+	// The scheduled time that the rule gives, before jitter is added.
 	NominalAt time.Time `json:"nominal_at"`
 }
 
 // NextOccurrences: Response body of `…/{schedule}/next`.
 type NextOccurrences struct {
-	// The rule has none after these.
+	// Whether the rule has no further occurrences after those listed.
 	Exhausted bool `json:"exhausted"`
 
-	// In order; what lies in the future of the cluster's clock.
+	// The schedule's future occurrences, earliest first.
 	Occurrences []PlannedOccurrence `json:"occurrences"`
 
-	// Zone data release used.
+	// The release of the IANA time zone database that was used.
 	Tzdata string `json:"tzdata"`
 
-	// What may surprise; `depends_on_executions`: later times follow the ends of executions and are not known yet.
+	// Warnings about the rule. `depends_on_executions` means that later times are not known yet, because they depend on
+	// when executions finish.
 	Warnings []Warning `json:"warnings"`
 }
 
@@ -2141,8 +2371,9 @@ type Notify struct {
 	// Events to notify about: `dead_lettered`, `failed` (dead-lettered or expired), `succeeded`,
 	// `running_longer_than:1h` (with any duration) and `recovered` (the first success after a notification about a
 	// problem). Schedules also have `skipped`, `paused_itself` and `not_succeeded_within:2h`. Circuit breakers have
-	// `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`, or both events of
-	// a circuit breaker. With only `http`, it is the first of those.
+	// `brake_engaged` and `brake_released`. With `channels`, the default is `failed` and `recovered`; for a circuit
+	// breaker, it is both of its events. With only `http`, the default is `failed`, or `brake_engaged` for a circuit
+	// breaker.
 	On []string `json:"on,omitempty"`
 
 	// The queue for the notifications.
@@ -2161,7 +2392,7 @@ type OccurrenceReason string
 // OccurrenceRecord: One record in a schedule's history: an execution, or consecutive occurrences that were skipped
 // for the same reason.
 type OccurrenceRecord struct {
-	// `count` is a lower bound.
+	// Whether the real number may be higher than `count`.
 	AtLeast bool `json:"at_least"`
 
 	// For `overlap`: the open execution that caused the skip.
@@ -2170,7 +2401,7 @@ type OccurrenceRecord struct {
 	// Why its execution was created; `triggered`: by hand.
 	Cause *Cause `json:"cause"`
 
-	// How many nominal times the record stands for.
+	// Number of scheduled times that the record covers.
 	Count int64 `json:"count"`
 
 	// Id of its execution; `null`: it did not run.
@@ -2188,19 +2419,26 @@ type OccurrenceRecord struct {
 	// The last local time that did not exist, if there were several.
 	LocalLast *string `json:"local_last"`
 
-	// The nominal time, or the first one of a run of skips; `null`: triggered by hand.
+	// The scheduled time, or the first of several consecutive skipped times. `null` if the run was triggered manually.
 	NominalAt *time.Time `json:"nominal_at"`
 
-	// Why it did not run, or why its execution is final; `null` until then.
+	// The parent schedule that caused the skip.
+	Parent *string `json:"parent,omitempty"`
+
+	// Why a chained schedule did not run: `parent_failed`, `parent_not_failed`, `parent_skipped` or `parent_missing`.
+	// If present, show it instead of `reason`, which is then `superseded`.
+	ParentReason *string `json:"parent_reason,omitempty"`
+
+	// Why the time was skipped, or why its execution finished. `null` while the execution is open.
 	Reason *OccurrenceReason `json:"reason"`
 
 	// State of the execution.
 	State *ExecutionState `json:"state"`
 
-	// Last nominal time of a run of skips.
+	// The last of several consecutive skipped times.
 	To *time.Time `json:"to"`
 
-	// When it was fired by hand.
+	// When the run was triggered manually.
 	TriggeredAt *time.Time `json:"triggered_at"`
 }
 
@@ -2238,7 +2476,7 @@ type OpenCounts struct {
 
 // Operation: A bulk operation, with its progress.
 type Operation struct {
-	// What is done.
+	// The action that the operation performs.
 	Action OperationAction `json:"action"`
 
 	// Whether `matched` and `left` are lower bounds, because not all items were examined.
@@ -2256,10 +2494,10 @@ type Operation struct {
 	// Number of items processed.
 	Done int64 `json:"done"`
 
-	// When it ended.
+	// When the operation ended.
 	EndedAt *time.Time `json:"ended_at"`
 
-	// The executions that it made.
+	// Counts of the executions that the operation created.
 	Executions OperationExecutions `json:"executions"`
 
 	// Selects the objects to act on.
@@ -2277,13 +2515,13 @@ type Operation struct {
 	// Number of items that matched at the start.
 	Matched int64 `json:"matched"`
 
-	// Share of failures above which it pauses itself, in percent.
+	// The operation pauses itself when more than this percentage of its executions fail their first attempt.
 	MaxFailed int64 `json:"max_failed"`
 
-	// Its name; `null` in a dry run.
+	// The operation's id. `null` in a dry run.
 	Operation *string `json:"operation"`
 
-	// Who paused it, when and why; by `operation`: it paused itself.
+	// Who paused the operation, when and why. If it paused itself, `by` is `operation`.
 	Paused *Paused `json:"paused"`
 
 	// Time over which the operation ramps up to `rate`; `null`: no ramp.
@@ -2304,7 +2542,7 @@ type Operation struct {
 	// In a dry run, the first matching items.
 	Sample []string `json:"sample"`
 
-	// What an update changes.
+	// The settings that `update_schedules` changes.
 	Set *ScheduleChanges `json:"set"`
 
 	// The operation's state.
@@ -2341,41 +2579,41 @@ type OperationExecutions struct {
 	// Number of executions created. `GET …/executions?operation=` lists them.
 	Made int64 `json:"made"`
 
-	// How many are not final.
+	// Number of executions that have not finished.
 	Open int64 `json:"open"`
 
-	// How many have had their first attempt, or ended without one.
+	// Number of executions whose first attempt is over, or that finished without an attempt.
 	Tried int64 `json:"tried"`
 }
 
 // OperationFilter: Selects the tenant's work, with the same filters as list requests. Omitted fields match
 // everything.
 type OperationFilter struct {
-	// Only executions that were due at or after it.
+	// Only executions that were due at or after this time.
 	DueFrom *time.Time `json:"due_from,omitempty"`
 
-	// Only executions that were due before it.
+	// Only executions that were due before this time.
 	DueTo *time.Time `json:"due_to,omitempty"`
 
 	// Only dead letters of this group (`dead-letters/groups`).
 	Group *string `json:"group,omitempty"`
 
-	// Only of this kind.
+	// Only executions or schedules of this job kind.
 	Kind *string `json:"kind,omitempty"`
 
-	// `name=value`, or `name` for any value.
+	// Only objects with this label: `name=value`, or `name` for any value.
 	Label *string `json:"label,omitempty"`
 
 	// Only executions that this operation made.
 	Operation *string `json:"operation,omitempty"`
 
-	// Only of this queue.
+	// Only executions or schedules in this queue.
 	Queue *string `json:"queue,omitempty"`
 
 	// Only this schedule, or its executions.
 	Schedule *string `json:"schedule,omitempty"`
 
-	// States of executions; for `cancel`.
+	// For `cancel`: only executions in these states.
 	State []ExecutionState `json:"state,omitempty"`
 }
 
@@ -2435,13 +2673,14 @@ const OverlapCancelRunning Overlap = "cancel_running"
 
 // OverlapPolicy: The overlap policy of a schedule.
 type OverlapPolicy struct {
-	// Maximum number of occurrences kept for later. For `buffer` only, where it is 10 when left out.
+	// With `buffer`: the maximum number of runs that wait for their turn. Default: 10.
 	Buffer *int64 `json:"buffer,omitempty"`
 
-	// Which one is skipped when the buffer is full. For `buffer` only, where it is `newest` when left out.
+	// With `buffer`: which run is skipped when the buffer is full. Default: `newest`.
 	Drop *BufferDrop `json:"drop,omitempty"`
 
-	// Maximum number of open executions of the schedule under `allow`, 1 to 1,000; one more is skipped as `overlap`.
+	// With `allow`: the maximum number of unfinished executions of the schedule, 1 to 1,000. Further runs are skipped
+	// with the reason `overlap`.
 	MaxOpen *int64 `json:"max_open,omitempty"`
 
 	// What happens to the new occurrence.
@@ -2460,8 +2699,27 @@ type Overview struct {
 	// Activity by minute, oldest first. The last minute is incomplete.
 	Minutes []Activity `json:"minutes"`
 
-	// How many more were found.
+	// Number of further problems that are not listed.
 	More int64 `json:"more"`
+}
+
+// ParentResult: The outcome of an execution that another one ran after.
+type ParentResult struct {
+	// The parent's execution.
+	ExecutionID string `json:"execution_id"`
+
+	// The result that its worker returned.
+	Result json.RawMessage `json:"result"`
+
+	// The parent schedule; `null` for an execution in `after`.
+	ScheduleID *string `json:"schedule_id"`
+
+	// How the execution ended; `null` if it is no longer in history.
+	State *ExecutionState `json:"state"`
+
+	// Whether `result` was left out for its size. Results are limited to 256 KiB in a lease, and 8 MiB in a claim. Read
+	// the execution to get it.
+	Truncated bool `json:"truncated"`
 }
 
 // PastPolicy: What to do with a one-time instant that is already past.
@@ -2499,25 +2757,25 @@ type Paused struct {
 	// The reason that the user gave.
 	Reason *string `json:"reason,omitempty"`
 
-	// When it was paused.
+	// When the pause began.
 	Since time.Time `json:"since"`
 
-	// When it ends by itself; `null`: on resume only.
+	// When the pause ends automatically. `null` if it lasts until a user ends it.
 	Until *time.Time `json:"until,omitempty"`
 }
 
-// Plan: A frozen list of changes.
+// Plan: A fixed list of the changes that make a collection match its manifests.
 type Plan struct {
-	// Changes that are carried out.
+	// Number of changes that have been applied.
 	AppliedCount int64 `json:"applied_count"`
 
 	// The latest approval of each approver.
 	Approvals []Attribution `json:"approvals"`
 
-	// Who planned it first.
+	// Who first created the plan.
 	Author Attribution `json:"author"`
 
-	// Changes in all.
+	// Total number of changes.
 	ChangeCount int64 `json:"change_count"`
 
 	// The first page of changes. Present only in the response that creates the plan.
@@ -2529,19 +2787,19 @@ type Plan struct {
 	// The collection that the plan changes.
 	Collection string `json:"collection"`
 
-	// Changes by action.
+	// Number of changes for each action.
 	Counts map[string]int64 `json:"counts"`
 
-	// That status in a sentence, with what to do.
+	// A sentence that explains the status and the next step.
 	Detail string `json:"detail"`
 
-	// It cannot be applied from then on.
+	// When the plan expires and can no longer be applied.
 	ExpiresAt time.Time `json:"expires_at"`
 
 	// Policy findings, most severe first.
 	Findings []PolicyFinding `json:"findings"`
 
-	// How long its deletions are held.
+	// How long the resources that the plan prunes are kept before they are deleted.
 	Hold Span `json:"hold"`
 
 	// The first 1,000 resources that have no manifest but are kept, because they are protected or pruning is off.
@@ -2553,13 +2811,13 @@ type Plan struct {
 	// `null` for other plans, and if later plans have changed all of its resources.
 	Outcome *string `json:"outcome,omitempty"`
 
-	// SHA-256 of what it does.
+	// SHA-256 of the plan's changes.
 	PlanHash string `json:"plan_hash"`
 
-	// The first 16 digits of its hash.
+	// The plan's id: the first 16 digits of its hash.
 	PlanID string `json:"plan_id"`
 
-	// Version of the set of policies by which it was evaluated.
+	// Version of the cluster's policies against which the plan was checked.
 	PolicyVersion int64 `json:"policy_version"`
 
 	// Who rejected the plan.
@@ -2578,16 +2836,16 @@ type Plan struct {
 
 // PlanChange: What a plan does to one resource.
 type PlanChange struct {
-	// What is done.
+	// The type of the change.
 	Action ChangeAction `json:"action"`
 
-	// The version that it was planned from; 0: none.
+	// The resource's version when the plan was created. 0 if it had none.
 	BaseVersion int64 `json:"base_version"`
 
-	// What differs.
+	// The fields that change.
 	Fields []PlanField `json:"fields"`
 
-	// Kind and name, such as `Schedule/billing/close-day`.
+	// The resource's kind and name, such as `Schedule/billing/close-day`.
 	Resource string `json:"resource"`
 }
 
@@ -2596,22 +2854,22 @@ type PlanDecision struct {
 	// The whole hash of the plan that was reviewed.
 	PlanHash string `json:"plan_hash"`
 
-	// Why, for the audit log.
+	// A reason for the audit log.
 	Reason *string `json:"reason,omitempty"`
 }
 
 // PlanField: One field that a plan changes.
 type PlanField struct {
-	// Its new value; `null`: the default.
+	// The new value. `null` means the default.
 	After json.RawMessage `json:"after"`
 
-	// Its old value; `null`: the default.
+	// The old value. `null` means the default.
 	Before json.RawMessage `json:"before"`
 
-	// Both are left out, because the token does not see payloads.
+	// Whether `before` and `after` are omitted, because the token cannot read payloads.
 	Hidden bool `json:"hidden"`
 
-	// Its place in the manifest, such as `spec.rule.cron`.
+	// The field's path in the manifest, such as `spec.rule.cron`.
 	Path string `json:"path"`
 }
 
@@ -2632,62 +2890,62 @@ const PlanStatusRejected PlanStatus = "rejected"
 
 // PlannedOccurrence: One occurrence of a stored schedule.
 type PlannedOccurrence struct {
-	// Nominal time plus jitter.
+	// When the run may start: the scheduled time plus jitter.
 	DueAt time.Time `json:"due_at"`
 
-	// The nominal time on the wall clock of the rule's zone.
+	// The scheduled time as local time in the rule's time zone.
 	Local string `json:"local"`
 
-	// The instant that the calendar gives.
+	// The scheduled time that the rule gives, before jitter is added.
 	NominalAt time.Time `json:"nominal_at"`
 }
 
 // PolicyFinding: The result of checking a plan against one rule.
 type PolicyFinding struct {
-	// What is wrong.
+	// A human-readable explanation.
 	Detail string `json:"detail"`
 
-	// What it means for the plan.
+	// Whether the plan is denied, must wait for a change window, or needs approval.
 	Effect RuleEffect `json:"effect"`
 
 	// Name of the policy.
 	PolicyID string `json:"policy_id"`
 
-	// `null`: the plan as a whole.
+	// The resource that breaks the rule. `null` if the rule concerns the whole plan.
 	Resource *string `json:"resource"`
 
-	// A field of `PolicyRules`, or `engine_error`.
+	// The rule that was not met: a field of `PolicyRules`, or `engine_error` if a rule could not be evaluated.
 	Rule string `json:"rule"`
 
-	// It is recorded and not enforced.
+	// Whether the policy is in shadow mode, so that this finding is reported but not enforced.
 	Shadow bool `json:"shadow"`
 
-	// Its version.
+	// The policy's version.
 	Version int64 `json:"version"`
 }
 
-// PolicyRules: What must be true of the changes in scope.
+// PolicyRules: The conditions that the changes in a policy's scope must meet.
 type PolicyRules struct {
-	// Globs, one of which `payload.shell`, `payload.argv` (joined by blanks), `http.url`, `sql` or `command` must
-	// match.
+	// Glob patterns. The job's `payload.shell`, `payload.argv` (joined by spaces), `http.url`, `sql` or `command` must
+	// match one of them.
 	AllowedCommands []string `json:"allowed_commands,omitempty"`
 
-	// Globs, one of which the manifest's `name` must match.
+	// Glob patterns. The manifest's `name` must match one of them.
 	AllowedNames []string `json:"allowed_names,omitempty"`
 
-	// Globs, one of which the provider must match.
+	// Glob patterns. The manifest's provider must match one of them.
 	AllowedProviders []string `json:"allowed_providers,omitempty"`
 
 	// Who has to approve.
 	Approvers *Approvers `json:"approvers,omitempty"`
 
-	// Globs that none of these may match.
+	// Glob patterns that the job's command, SQL or URL must not match.
 	DeniedCommands []string `json:"denied_commands,omitempty"`
 
 	// Maximum number of changes of one plan.
 	MaxChanges *int64 `json:"max_changes,omitempty"`
 
-	// Maximum number of deletions and releases of one plan.
+	// Maximum number of resources that one plan deletes or stops managing.
 	MaxDeletes *int64 `json:"max_deletes,omitempty"`
 
 	// Maximum number of concurrent calls to providers for each `tenant`, `region`, `cluster` or `class`, or in `total`.
@@ -2709,37 +2967,37 @@ type PolicyRules struct {
 	// Applies a plan's changes at providers in waves, and stops the plan when too many fail.
 	Waves *PolicyWaves `json:"waves,omitempty"`
 
-	// Changes are applied only while one of them is open.
+	// Change windows. Changes can be applied only while one of them is open.
 	Windows []ChangeWindow `json:"windows,omitempty"`
 }
 
 // PolicyScope: A change is in scope if every selector matches the resource, before or after the change.
 type PolicyScope struct {
-	// What the change does.
+	// Types of changes, such as `create` or `delete`.
 	Actions []ChangeAction `json:"actions,omitempty"`
 
-	// Globs of a manifest's `class`.
+	// Glob patterns for the manifest's `class`.
 	Classes []string `json:"classes,omitempty"`
 
-	// Globs of collections.
+	// Glob patterns for the name of the collection.
 	Collections []string `json:"collections,omitempty"`
 
 	// Kinds of manifests.
 	Kinds []ResourceKind `json:"kinds,omitempty"`
 
-	// Labels of a schedule, each with a glob of its value.
+	// Labels that a schedule must have, each with a glob pattern for its value.
 	Labels map[string]string `json:"labels,omitempty"`
 
 	// Kinds of changes: `delete`, `move`, `repair` (restores the stored version), or `apply` (any other change).
 	Operations []StepPurpose `json:"operations,omitempty"`
 
-	// Globs of a manifest's `provider`.
+	// Glob patterns for the manifest's `provider`.
 	Providers []string `json:"providers,omitempty"`
 
-	// Globs of a manifest's `region`.
+	// Glob patterns for the manifest's `region`.
 	Regions []string `json:"regions,omitempty"`
 
-	// Globs of tenants. Queues and policies have none.
+	// Glob patterns for the name of the resource's tenant. Queues and policies have no tenant.
 	Tenants []string `json:"tenants,omitempty"`
 }
 
@@ -2754,7 +3012,7 @@ type PolicySpec struct {
 	// The changes that the policy applies to. Default: all.
 	Scope *PolicyScope `json:"scope,omitempty"`
 
-	// Default: `active`.
+	// Whether the policy is enforced. Default: `active`.
 	Status *PolicyStatus `json:"status,omitempty"`
 }
 
@@ -2768,22 +3026,22 @@ const PolicyStatusRetired PolicyStatus = "retired"
 
 // PolicyVersion: A version of a policy that is in effect, or will be.
 type PolicyVersion struct {
-	// When it took effect, or will.
+	// When this version took effect, or will take effect.
 	EffectiveAt time.Time `json:"effective_at"`
 
-	// The `name` of its manifest.
+	// The policy's name, from its manifest.
 	PolicyID string `json:"policy_id"`
 
 	// The rules that changes in scope must satisfy.
 	Rules PolicyRules `json:"rules"`
 
-	// The changes that it is about.
+	// The changes that the policy applies to.
 	Scope PolicyScope `json:"scope"`
 
-	// Also `retired` when a later version has taken effect.
+	// The status from the manifest, or `retired` if a later version has taken effect.
 	Status PolicyStatus `json:"status"`
 
-	// The version of its resource.
+	// The policy's version.
 	Version int64 `json:"version"`
 }
 
@@ -2792,7 +3050,8 @@ type PolicyWaves struct {
 	// Number of changes in the first wave. Default: 1.
 	First *int64 `json:"first,omitempty"`
 
-	// The plan stops when more changes than this have failed, or when all of its first wave has. Default: 0.
+	// The plan stops when more changes than this have failed, or when every change in the first wave has failed.
+	// Default: 0.
 	MaxFailures *int64 `json:"max_failures,omitempty"`
 
 	// Number of changes in each later wave. Default: all remaining changes.
@@ -2811,19 +3070,19 @@ type Preference struct {
 
 // Preview: Request body of `schedules:preview`: the rule to preview.
 type Preview struct {
-	// Occurrences strictly later than this; default: now.
+	// List only occurrences later than this time. Default: now.
 	After *time.Time `json:"after,omitempty"`
 
-	// How many to show, 1 to 1,000.
+	// Number of occurrences to list, 1 to 1,000.
 	Count *int64 `json:"count,omitempty"`
 
 	// The rule, as in a schedule.
 	Rule Rule `json:"rule"`
 
-	// Resolves `H` and jitter as for the schedule of this name.
+	// The schedule name to assume. Jitter and `H` in a cron expression depend on it.
 	ScheduleID *string `json:"schedule_id,omitempty"`
 
-	// Tenant that owns that schedule, and the calendars of the rule.
+	// The tenant of the schedule in `schedule_id`, and of the calendars that the rule uses.
 	Tenant *string `json:"tenant,omitempty"`
 }
 
@@ -2832,7 +3091,7 @@ type PreviewResult struct {
 	// The rule in words.
 	Description string `json:"description"`
 
-	// The rule has none after these.
+	// Whether the rule has no further occurrences after those listed.
 	Exhausted bool `json:"exhausted"`
 
 	// The cron expression as understood: weekdays by name, `H` resolved. `null` for other rules.
@@ -2841,28 +3100,29 @@ type PreviewResult struct {
 	// The next occurrences, earliest first.
 	Occurrences []PreviewedOccurrence `json:"occurrences"`
 
-	// Zone data release used.
+	// The release of the IANA time zone database that was used.
 	Tzdata string `json:"tzdata"`
 
 	// Warnings about behaviour of the rule that may be unexpected.
 	Warnings []Warning `json:"warnings"`
 
-	// Clock changes of the zone inside the range shown; at most 20.
+	// Clock changes, such as daylight saving, in the rule's time zone during the listed period; at most 20.
 	ZoneChanges []ZoneChange `json:"zone_changes"`
 }
 
 // PreviewedOccurrence: One previewed occurrence.
 type PreviewedOccurrence struct {
-	// Nominal time plus jitter.
+	// When the run may start: the scheduled time plus jitter.
 	DueAt time.Time `json:"due_at"`
 
-	// The nominal time on the wall clock of the rule's zone.
+	// The scheduled time as local time in the rule's time zone.
 	Local string `json:"local"`
 
-	// The instant that the calendar gives.
+	// The scheduled time that the rule gives, before jitter is added.
 	NominalAt time.Time `json:"nominal_at"`
 
-	// Why it is where it is: `regular`, `gap_end`, `shifted`, `first_pass`, `second_pass`, `rolled`.
+	// How a clock change or a calendar affected the time: `regular` (not at all), `gap_end`, `shifted`, `first_pass`,
+	// `second_pass` or `rolled`.
 	Reason string `json:"reason"`
 }
 
@@ -2884,7 +3144,7 @@ type Problem struct {
 	// What is wrong with this request, and what to do.
 	Detail string `json:"detail"`
 
-	// The places in the request that are wrong.
+	// The invalid fields, parameters or headers of the request.
 	Errors []FieldError `json:"errors"`
 
 	// The value of the limit that was reached.
@@ -2893,7 +3153,7 @@ type Problem struct {
 	// The quota that is used up, for `quota_exceeded`.
 	Quota *string `json:"quota,omitempty"`
 
-	// Id of the request, for support.
+	// Id of the request, for finding it in logs and audit records.
 	RequestID string `json:"request_id"`
 
 	// Whether the same request may succeed later without a change.
@@ -2908,31 +3168,31 @@ type Problem struct {
 	// What the code means, in a few words.
 	Title string `json:"title"`
 
-	// A URI reference that names the code, below `/docs`.
+	// A link to the description of the error code, under `/docs`.
 	Type string `json:"type"`
 }
 
-// ProviderInstance: A provider, and how it is doing.
+// ProviderInstance: A provider (an external scheduler) with its current status.
 type ProviderInstance struct {
-	// What to do; `null`: nothing.
+	// The action that an operator should take. `null` if none is needed.
 	Action *string `json:"action"`
 
 	// The state of the provider's circuit breaker; `null` if it has none.
 	Breaker *BrakeState `json:"breaker"`
 
-	// The `name` of its manifest.
+	// The provider's name, from its manifest.
 	Name string `json:"name"`
 
-	// Its queue is paused.
+	// Whether the provider's queue is paused, which stops its writes and scans.
 	Paused bool `json:"paused"`
 
-	// Name of its queue, and of the schedule of its scans in the tenant `sys`.
+	// Name of the provider's queue. The schedule that scans the provider has the same name, in the tenant `sys`.
 	Queue string `json:"queue"`
 
 	// Number of requests whose response was lost and whose outcome was later observed.
 	ResolvedTotal int64 `json:"resolved_total"`
 
-	// Total time from those requests to their observations.
+	// Total time that it took to learn the outcomes of the requests in `resolved_total`.
 	ResolvedTotalMS int64 `json:"resolved_total_ms"`
 
 	// Why its last scan was incomplete.
@@ -2941,10 +3201,10 @@ type ProviderInstance struct {
 	// Number of requests authorised since the provider was created.
 	SentTotal int64 `json:"sent_total"`
 
-	// Its settings in effect, with the defaults. `rate` and `breaker` are those of its queue, and shown there.
+	// The provider's settings, with defaults filled in. `rate` and `breaker` are shown on the provider's queue instead.
 	Settings ProviderSpec `json:"settings"`
 
-	// Its last scan was incomplete, or none was complete for three scan periods.
+	// Whether the last scan was incomplete, or no scan was complete for three scan periods.
 	Stale bool `json:"stale"`
 
 	// Number of requests that the provider throttled.
@@ -2953,37 +3213,37 @@ type ProviderInstance struct {
 	// The type of the provider.
 	Type ProviderType `json:"type"`
 
-	// Jobs without a manifest in its last complete scan.
+	// Number of jobs without a manifest that the last complete scan found.
 	Unmanaged int64 `json:"unmanaged"`
 
-	// When its last complete scan began.
+	// When the provider's last complete scan began.
 	Watermark *time.Time `json:"watermark"`
 }
 
-// ProviderJob: A job as a provider has it.
+// ProviderJob: A job as it currently exists at a provider.
 type ProviderJob struct {
-	// When the last mutation took effect, by the provider's clock.
+	// When the last write to the job took effect, by the provider's clock.
 	ChangedAt *time.Time `json:"changed_at,omitempty"`
 
-	// Another job has the same name.
+	// Whether another job at the provider has the same name.
 	Duplicate *bool `json:"duplicate,omitempty"`
 
-	// Whether it is switched on.
+	// Whether the job is enabled.
 	Enabled bool `json:"enabled"`
 
-	// `fence` of the last mutation; `null`: none is kept.
+	// The `fence` value of the last write to the job. `null` if the provider has stored none.
 	Fence *int64 `json:"fence,omitempty"`
 
 	// When its latest run began, by the provider's clock; `null`: it has none, or no history is kept.
 	LastRunAt *time.Time `json:"last_run_at,omitempty"`
 
-	// Its name at the provider.
+	// The job's name at the provider.
 	Name string `json:"name"`
 
-	// `owner` of the last mutation; `null`: it has no marker.
+	// The `owner` value of the last write to the job. `null` if the job has none.
 	Owner *string `json:"owner,omitempty"`
 
-	// Why the provider will not run it.
+	// Why the provider will not run the job, if that is the case.
 	Problem *string `json:"problem,omitempty"`
 
 	// The job's run history. Send `{}` if the job has not run yet, and `null` if the provider keeps no history. Always
@@ -3001,13 +3261,13 @@ type ProviderSpec struct {
 	// The circuit breaker of the provider's queue. Default: a circuit breaker with default settings.
 	Breaker *Brake `json:"breaker,omitempty"`
 
-	// The cluster that it is part of, for caps of policies.
+	// A name that groups providers, so that a policy's `max_in_flight` can limit them together.
 	Cluster *string `json:"cluster,omitempty"`
 
-	// Maximum number of steps at once. Default: 4.
+	// Maximum number of concurrent changes at the provider. Default: 4.
 	MaxInFlight *int64 `json:"max_in_flight,omitempty"`
 
-	// How many attempts may begin in a span of time. Default: no limit.
+	// Rate limit for changes at the provider. Default: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
 	// From 1s to 1d.
@@ -3035,7 +3295,8 @@ type ProviderSpec struct {
 	UnknownBudget *Span `json:"unknown_budget,omitempty"`
 }
 
-// ProviderType: What a provider is. It decides which `spec` its schedules may have.
+// ProviderType: The type of an external scheduler. It determines the fields that `spec` has in the manifests of its
+// jobs.
 type ProviderType string
 
 const ProviderTypeWorker ProviderType = "worker"
@@ -3045,14 +3306,14 @@ const ProviderTypeCrontab ProviderType = "crontab"
 
 // PutTzdata: Request body of `PUT /v1/tzdata`: a release of the IANA time zone database.
 type PutTzdata struct {
-	// Its name, such as `2026f`.
+	// The name of the release, such as `2026f`.
 	Release string `json:"release"`
 
 	// TZif files in base64, by the names of their zones. A zone that is left out stays as it is.
 	Zones map[string]string `json:"zones"`
 }
 
-// QuarantineCause: Why nothing is sent for a resource.
+// QuarantineCause: Why Punctual has stopped writing to an external job.
 type QuarantineCause string
 
 const QuarantineCauseConflict QuarantineCause = "conflict"
@@ -3065,7 +3326,7 @@ type Queue struct {
 	// From 1s to 30d.
 	Ageing *Span `json:"ageing,omitempty"`
 
-	// Tenants that may use it; `null`: all.
+	// The tenants that may use the queue. `null` means all.
 	AllowedTenants []string `json:"allowed_tenants,omitempty"`
 
 	// Default settings for submissions and schedules in this queue.
@@ -3084,7 +3345,7 @@ type Queue struct {
 	// Which ready execution is granted first.
 	Order *QueueOrder `json:"order,omitempty"`
 
-	// Its name; must equal the one in the path.
+	// The object's name. In a request, it must match the name in the path.
 	Queue *string `json:"queue,omitempty"`
 
 	// Rate limit for granting leases; other executions wait. `null`: no limit.
@@ -3093,7 +3354,8 @@ type Queue struct {
 	// How long final executions are kept.
 	Retention *QueueRetention `json:"retention,omitempty"`
 
-	// Opaque; the ETag. Checked in a request if present.
+	// The object's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+	// matches.
 	Revision *string `json:"revision,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
@@ -3106,7 +3368,7 @@ type Queue struct {
 // QueueDefaults: Defaults for fields that a submission or a schedule omits. They apply at write time, so existing
 // executions and schedules do not change.
 type QueueDefaults struct {
-	// 0 to 9; 9 goes first.
+	// Priority from 0 to 9. Higher priorities run first.
 	Priority *int64 `json:"priority,omitempty"`
 
 	// Default retry policy. Used only if `retry` is omitted entirely; fields are not merged.
@@ -3116,7 +3378,7 @@ type QueueDefaults struct {
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 }
 
-// QueueOrder: What comes first inside a queue.
+// QueueOrder: Whether a queue first shares its workers fairly among tenants, or first serves the highest priority.
 type QueueOrder string
 
 const QueueOrderFairFirst QueueOrder = "fair_first"
@@ -3147,7 +3409,7 @@ type QueueStats struct {
 	// Due time of the ready execution that has waited longest.
 	OldestDueAt *time.Time `json:"oldest_due_at"`
 
-	// How long that one has been waiting.
+	// How long the oldest ready execution has been waiting.
 	OldestWaitMS *int64 `json:"oldest_wait_ms"`
 
 	// Name of the queue.
@@ -3165,55 +3427,55 @@ type QueueStatus struct {
 	// When the queue was created.
 	CreatedAt *time.Time `json:"created_at"`
 
-	// Who paused it, when and why; `null`: it is not paused.
+	// Who paused it, when and why. `null` if it is not paused.
 	Paused *Paused `json:"paused"`
 }
 
-// Rate: A rate: `count` grants per `per`, with at most `burst` at one instant.
+// Rate: A rate limit: `count` leases in each period `per`, and at most `burst` at once.
 type Rate struct {
-	// Maximum number of grants at once after an idle period: 1 to 1,000,000.
+	// Maximum number of leases at once after an idle period: 1 to 1,000,000.
 	Burst *int64 `json:"burst,omitempty"`
 
-	// Grants allowed in `per`: 1 to 1,000,000.
+	// Number of leases allowed in each period: 1 to 1,000,000.
 	Count int64 `json:"count"`
 
-	// Length of time that `count` belongs to: 1 ms to 24 h. From 1ms to 1d.
+	// Length of the period: 1 ms to 24 h. From 1ms to 1d.
 	Per Span `json:"per"`
 }
 
-// ReconciliationCheckpoint: What is known of a job at its provider.
+// ReconciliationCheckpoint: The last known state of an external job at its provider.
 type ReconciliationCheckpoint struct {
 	// Version of the adapter that observed the job.
 	AdapterVersion *string `json:"adapter_version"`
 
-	// How far scans have come: when the provider's last complete one began.
+	// When the last complete scan of the provider began.
 	Cursor *time.Time `json:"cursor"`
 
-	// Its name there.
+	// The job's name at the provider.
 	ExternalName string `json:"external_name"`
 
-	// The provider's last error; `null` also if the token does not see payloads.
+	// The last error from the provider. `null` if there is none, or if the token cannot read payloads.
 	LastError *string `json:"last_error"`
 
-	// SHA-256 of what was seen; `null`: no job.
+	// SHA-256 of the job as it was last read. `null` if the job did not exist.
 	ObservedHash *string `json:"observed_hash"`
 
-	// The version that was last verified; 0: none.
+	// The last version of the manifest that the job was seen to match. 0 if there is none.
 	ObservedVersion int64 `json:"observed_version"`
 
-	// Where it is observed.
+	// The provider at which the job was read.
 	Provider string `json:"provider"`
 
-	// The id of its resource.
+	// The id of the managed resource.
 	ResourceID string `json:"resource_id"`
 
-	// When that call was allowed.
+	// When the server authorised the request that `token` identifies.
 	SentAt *time.Time `json:"sent_at"`
 
-	// Idempotency token of the call whose outcome is not known yet.
+	// Idempotency token of a request to the provider whose outcome is not known yet.
 	Token *string `json:"token"`
 
-	// When it was last seen, alone or by a complete scan.
+	// When the job was last read, either on its own or in a complete scan.
 	UpdatedAt *time.Time `json:"updated_at"`
 }
 
@@ -3269,10 +3531,11 @@ type RenewItem struct {
 	// The lease's fencing token. If that lease has ended, the result is `lease_lost` and nothing changes.
 	FencingToken int64 `json:"fencing_token"`
 
-	// New length, from now on: 1 s to 24 h; `null`: as before.
+	// The lease's new duration, counted from now: 1 s to 24 h. With `null`, the previous duration is used.
 	LeaseMS *int64 `json:"lease_ms,omitempty"`
 
-	// Kept with the attempt; `null` or left out: as before. At most 16 KiB.
+	// The job's progress, stored with the attempt; at most 16 KiB. If omitted or `null`, the stored progress is
+	// unchanged.
 	Progress json.RawMessage `json:"progress,omitempty"`
 }
 
@@ -3302,7 +3565,7 @@ const ReportActionComplete ReportAction = "complete"
 const ReportActionFail ReportAction = "fail"
 const ReportActionRelease ReportAction = "release"
 
-// ReportItem: One item of a report: `action` says which of the other fields may be there.
+// ReportItem: The outcome of one lease. `action` determines which of the other fields are allowed.
 type ReportItem struct {
 	// The outcome of the work. Required.
 	Action ReportAction `json:"action"`
@@ -3325,13 +3588,13 @@ type ReportItem struct {
 	// For `release`: a human-readable reason, at most 1 KiB.
 	Reason *string `json:"reason,omitempty"`
 
-	// For `complete`: kept with the execution; at most 64 KiB.
+	// For `complete`: the job's result, stored with the execution; at most 64 KiB.
 	Result json.RawMessage `json:"result,omitempty"`
 
 	// For `fail`: a retry delay that overrides the retry policy's, limited to `max_backoff`.
 	RetryInMS *int64 `json:"retry_in_ms,omitempty"`
 
-	// For `fail`; `false`: dead-letter at once.
+	// For `fail`: with `false`, the execution is not retried, and becomes a dead letter at once.
 	Retryable *bool `json:"retryable,omitempty"`
 }
 
@@ -3353,7 +3616,7 @@ type ReportResult struct {
 	// Number of the attempt, from the request.
 	Attempt int64 `json:"attempt"`
 
-	// A cancel was requested: stop if you can. Only with `ok`.
+	// Whether a user asked to cancel the execution, so that the worker should stop it. Only with `ok`.
 	CancelRequested *bool `json:"cancel_requested,omitempty"`
 
 	// Id of the execution, from the request.
@@ -3365,10 +3628,10 @@ type ReportResult struct {
 	// Fencing token, from the request.
 	FencingToken int64 `json:"fencing_token"`
 
-	// Why it is final.
+	// Why the execution finished, if it has.
 	FinalReason *FinalReason `json:"final_reason,omitempty"`
 
-	// Next attempt, for `backing_off` or a delayed release.
+	// When the next attempt may start, after a failure that will be retried or a release with a delay.
 	NextAttemptAt *time.Time `json:"next_attempt_at,omitempty"`
 
 	// What ended the lease. Only with `lease_lost`.
@@ -3414,7 +3677,7 @@ type Reschedule struct {
 	Reason *string `json:"reason,omitempty"`
 }
 
-// ResourceAction: What an operator asks for a resource at a provider.
+// ResourceAction: An action that an operator can request for an external job.
 type ResourceAction string
 
 const ResourceActionReconcile ResourceAction = "reconcile"
@@ -3427,19 +3690,19 @@ const ResourceActionResume ResourceAction = "resume"
 
 // ResourceHealth: Whether a resource matches its manifest, and what to do if not.
 type ResourceHealth struct {
-	// What to do; `null`: nothing.
+	// The action that an operator should take. `null` if none is needed.
 	Action *string `json:"action"`
 
-	// The collection that manages it.
+	// The collection (named set of manifests) that manages the resource.
 	Collection string `json:"collection"`
 
-	// How it differs.
+	// How the resource differs from its manifest.
 	Drift *Drift `json:"drift"`
 
-	// Automatic repairs in the last hour.
+	// Number of automatic repairs in the last hour.
 	Flaps int64 `json:"flaps"`
 
-	// It was observed within three scan periods.
+	// Whether the job was read at its provider within the last three scan periods.
 	Fresh bool `json:"fresh"`
 
 	// The resource's overall state. Only `in_sync` is healthy. It equals `sync`, unless the job matches its manifest
@@ -3449,19 +3712,19 @@ type ResourceHealth struct {
 	// What was last seen at the provider; `null` for this scheduler's own objects.
 	Observed *ReconciliationCheckpoint `json:"observed"`
 
-	// Its latest operation.
+	// The latest operation on the resource, such as an update, repair or move.
 	Operation *ResourceOperation `json:"operation"`
 
-	// Nothing is sent for it until then.
+	// If the resource is paused: the time until which Punctual does not write to it.
 	PausedUntil *time.Time `json:"paused_until"`
 
-	// Where its manifest wants it.
+	// The provider (external scheduler) that the manifest names.
 	Provider string `json:"provider"`
 
 	// Why the resource is quarantined. No requests are sent for a quarantined resource.
 	Quarantine *QuarantineCause `json:"quarantine"`
 
-	// Kind and name, such as `Schedule/billing/close-day`.
+	// The resource's kind and name, such as `Schedule/billing/close-day`.
 	Resource string `json:"resource"`
 
 	// Why the job is `failing` or `not_running`. It includes the run's error if the token can read payloads.
@@ -3473,14 +3736,14 @@ type ResourceHealth struct {
 	// The overall sync state.
 	Sync SyncState `json:"sync"`
 
-	// Who applied that version.
+	// Who applied the desired version, and when.
 	Updated Attribution `json:"updated"`
 
 	// The desired version.
 	Version int64 `json:"version"`
 }
 
-// ResourceKind: What a manifest describes.
+// ResourceKind: The kind of object that a manifest describes.
 type ResourceKind string
 
 const ResourceKindTenant ResourceKind = "Tenant"
@@ -3490,75 +3753,76 @@ const ResourceKindSchedule ResourceKind = "Schedule"
 const ResourceKindPolicy ResourceKind = "Policy"
 const ResourceKindProvider ResourceKind = "Provider"
 
-// ResourceOperation: The steps that bring one resource to one version.
+// ResourceOperation: An update, repair, move or deletion of one external job. It consists of steps.
 type ResourceOperation struct {
-	// Those of its plan, and its own.
+	// The approvals given for the operation or for its plan.
 	Approvals []Attribution `json:"approvals"`
 
-	// Approvals that it still needs.
+	// Number of approvals that the operation still needs.
 	ApprovalsMissing int64 `json:"approvals_missing"`
 
-	// Calls made for that step.
+	// Number of requests sent to the provider for the current step.
 	Attempt int64 `json:"attempt"`
 
-	// What holds it back.
+	// Why the current step cannot start.
 	Blocked *BlockedBy `json:"blocked"`
 
-	// When it began.
+	// When the operation started.
 	CreatedAt time.Time `json:"created_at"`
 
-	// Of a move: due times up to this belong to the source, later ones to the target.
+	// For a move: the handover time. The old provider runs the times up to it, and the new provider runs later ones.
 	CutAt *time.Time `json:"cut_at"`
 
-	// The execution of its step, in the tenant `sys`.
+	// The execution that runs the current step. It belongs to the tenant `sys`.
 	ExecutionID *string `json:"execution_id"`
 
-	// The provider's last error; `null` also if the token does not see payloads.
+	// The last error from the provider. `null` if there is none, or if the token cannot read payloads.
 	LastError *string `json:"last_error"`
 
 	// Whether a request was authorised and its outcome has not been observed yet.
 	MayHaveApplied bool `json:"may_have_applied"`
 
-	// Of a move between two outside providers: due times after the cut that passed before the target was enabled.
+	// For a move between two external providers: scheduled runs that were missed after `cut_at`, before the new job was
+	// enabled.
 	Missed int64 `json:"missed"`
 
-	// The earliest start of the current step: the end of a hold or a soak period.
+	// The earliest start of the current step, if it follows the waiting period of a deletion or a move.
 	NextAt *time.Time `json:"next_at"`
 
 	// A unique id that is never reused.
 	OperationID string `json:"operation_id"`
 
-	// The plan that wrote the version.
+	// The plan that created the version that the operation applies.
 	PlanID string `json:"plan_id"`
 
-	// Version of the set of policies by which it was last evaluated.
+	// Version of the cluster's policies against which the operation was last checked.
 	PolicyVersion int64 `json:"policy_version"`
 
-	// The version that was verified before it; 0: none.
+	// The last version that the job was seen to match before this operation. 0 if there is none.
 	PriorVersion int64 `json:"prior_version"`
 
-	// Why it exists.
+	// Why the operation was started.
 	Purpose StepPurpose `json:"purpose"`
 
-	// SHA-256 of the call of its step; the first half is the token.
+	// SHA-256 of the current step's request to the provider. Its first half is the request's idempotency token.
 	RequestHash string `json:"request_hash"`
 
-	// The id of its resource.
+	// The id of the managed resource.
 	ResourceID string `json:"resource_id"`
 
 	// The version that the operation applies.
 	ResourceVersion int64 `json:"resource_version"`
 
-	// The provider that a move leaves.
+	// For a move: the provider that the job is moving away from.
 	Source *string `json:"source"`
 
 	// The operation's status.
 	Status StepStatus `json:"status"`
 
-	// The present one, from 1.
+	// Number of the current step, from 1.
 	Step int64 `json:"step"`
 
-	// In order.
+	// The operation's steps, in order.
 	Steps []StepKind `json:"steps"`
 
 	// Whether this is a move that `undo` can reverse. Other operations are reverted with a rollback.
@@ -3567,28 +3831,29 @@ type ResourceOperation struct {
 
 // ResourceSpec: One version of a managed resource.
 type ResourceSpec struct {
-	// The collection that manages it.
+	// The collection (named set of manifests) that manages the resource.
 	Collection string `json:"collection"`
 
 	// Its manifest, without defaults. `spec` is `null` for a schedule or a provider if the token does not see payloads.
 	DesiredState Manifest `json:"desired_state"`
 
-	// The first forced edit of this version; `null`: there was none.
+	// The first edit that an admin forced on this version without changing the manifest. `null` if there was none.
 	Drift *Attribution `json:"drift"`
 
 	// When this pruned resource will be deleted.
 	HeldUntil *time.Time `json:"held_until"`
 
-	// Hashes that were rolled back; `deleted` for a deletion.
+	// Hashes of the versions that were rolled back, which a plan can apply again only with `unpin`. `deleted` stands
+	// for a deletion.
 	Pinned []string `json:"pinned"`
 
 	// The plan that wrote this version.
 	PlanID string `json:"plan_id"`
 
-	// Version of the set of policies that allowed it.
+	// Version of the cluster's policies that allowed this change.
 	PolicyVersion int64 `json:"policy_version"`
 
-	// Kind and name, such as `Schedule/billing/close-day`.
+	// The resource's kind and name, such as `Schedule/billing/close-day`.
 	Resource string `json:"resource"`
 
 	// A unique id that is never reused.
@@ -3597,10 +3862,10 @@ type ResourceSpec struct {
 	// SHA-256 of `desired_state`.
 	SpecHash string `json:"spec_hash"`
 
-	// Its owner; `null` for queues and policies.
+	// The tenant that owns the resource. `null` for queues and policies.
 	Tenant *string `json:"tenant"`
 
-	// Who applied it.
+	// Who applied this version, and when.
 	Updated Attribution `json:"updated"`
 
 	// The version, from 1. It increases when a plan changes the resource.
@@ -3609,13 +3874,14 @@ type ResourceSpec struct {
 
 // ResumeResult: Response body of `:resume`: what happened to the occurrences during the pause.
 type ResumeResult struct {
-	// Executions created for the pause (with `dry_run`: that would be).
+	// Number of executions created for runs that were missed during the pause. A dry run returns the number that it
+	// would create.
 	CaughtUp int64 `json:"caught_up"`
 
 	// The schedule as it is now.
 	Schedule Schedule `json:"schedule"`
 
-	// Nominal times of the pause recorded as skipped.
+	// Number of scheduled times during the pause that were recorded as skipped.
 	Skipped int64 `json:"skipped"`
 }
 
@@ -3639,13 +3905,13 @@ type RetryDelay struct {
 	// Delay before jitter is applied.
 	DelayMS int64 `json:"delay_ms"`
 
-	// Greatest delay that jitter leaves.
+	// The longest possible delay with jitter.
 	MaxMS int64 `json:"max_ms"`
 
-	// Least delay that jitter leaves.
+	// The shortest possible delay with jitter.
 	MinMS int64 `json:"min_ms"`
 
-	// Sum of `delay_ms` up to here.
+	// Sum of `delay_ms` over this attempt and all earlier ones.
 	TotalMS int64 `json:"total_ms"`
 }
 
@@ -3660,10 +3926,10 @@ type RetryPolicy struct {
 	// From 0s to 30d.
 	InitialBackoff *Span `json:"initial_backoff,omitempty"`
 
-	// Part of the delay that jitter may take off or add: 0 to 1.
+	// The fraction by which each delay is randomly shortened or lengthened: 0 to 1.
 	Jitter *float64 `json:"jitter,omitempty"`
 
-	// Attempts in all, the first one included: 1 to 100,000.
+	// Maximum number of attempts, including the first: 1 to 100,000.
 	MaxAttempts *int64 `json:"max_attempts,omitempty"`
 
 	// From 0s to 30d.
@@ -3672,7 +3938,8 @@ type RetryPolicy struct {
 	// From 1ms to 400d.
 	MaxElapsed *Span `json:"max_elapsed,omitempty"`
 
-	// Lease losses in a row that make the execution a dead letter (`poison`): 1 to 1,000.
+	// After this many leases in a row are lost, for example because the job crashes its worker, the execution becomes a
+	// dead letter with the reason `poison`: 1 to 1,000.
 	MaxLeaseLosses *int64 `json:"max_lease_losses,omitempty"`
 
 	// Factor by which the delay grows with each attempt: 1 to 100.
@@ -3682,18 +3949,18 @@ type RetryPolicy struct {
 	NonRetryable []string `json:"non_retryable,omitempty"`
 }
 
-// RetryPreview: Request body of `retries:preview`: a policy whose delays are wanted.
+// RetryPreview: Request body of `retries:preview`, which lists the delays of a retry policy.
 type RetryPreview struct {
 	// How many delays to show, 1 to 1,000.
 	Count *int64 `json:"count,omitempty"`
 
-	// The policy whose delays are asked for. Default: `{}`.
+	// The retry policy to preview. Default: `{}`.
 	Retry *RetryPolicy `json:"retry,omitempty"`
 }
 
 // RetryPreviewResult: Response body of `retries:preview`: the pause after each failed attempt.
 type RetryPreviewResult struct {
-	// One for each failed attempt, in order; fewer than asked for when attempts run out.
+	// The delay after each failed attempt, in order. The list ends early if the policy allows no more attempts.
 	Delays []RetryDelay `json:"delays"`
 
 	// The policy with its defaults filled in.
@@ -3708,7 +3975,7 @@ type RevokeItem struct {
 	// Revoke the lease only if it has this fencing token. With `null`, revoke the execution's current lease.
 	FencingToken *int64 `json:"fencing_token,omitempty"`
 
-	// Owner of the execution.
+	// The tenant that owns the execution.
 	Tenant *string `json:"tenant,omitempty"`
 }
 
@@ -3723,7 +3990,7 @@ type RevokeLeases struct {
 
 // RevokeResult: Response body of `leases:revoke`: how many leases it ended.
 type RevokeResult struct {
-	// Leases that were live and have ended.
+	// Number of active leases that the request ended.
 	Revoked int64 `json:"revoked"`
 }
 
@@ -3756,7 +4023,7 @@ type Rule struct {
 	// The first occurrence of `every`; default: the creation instant in whole seconds.
 	Anchor *time.Time `json:"anchor,omitempty"`
 
-	// Once: an instant (RFC 3339), or a local time (`2026-03-29T02:30:00`) with `time_zone`.
+	// Fires once, at an RFC 3339 timestamp, or at a local time (`2026-03-29T02:30:00`) in `time_zone`.
 	At *string `json:"at,omitempty"`
 
 	// Names of calendars whose dates are excluded.
@@ -3765,13 +4032,14 @@ type Rule struct {
 	// A cron expression of five, six or seven fields, or an alias such as `@daily`.
 	Cron *string `json:"cron,omitempty"`
 
-	// How two restricted day fields combine; `null`: the rule of the dialect.
+	// If the cron expression restricts both the day of the month and the weekday: whether a day must match both (`and`)
+	// or either (`or`). With `null`, the dialect decides.
 	DayMatch *DayMatch `json:"day_match,omitempty"`
 
-	// How the cron expression counts and reads its fields.
+	// The cron syntax, which determines the expression's fields and the numbering of weekdays.
 	Dialect *Dialect `json:"dialect,omitempty"`
 
-	// What happens to a local time that a clock change removes.
+	// What happens to a run whose local time is skipped by a daylight saving change.
 	DSTGap *DSTGap `json:"dst_gap,omitempty"`
 
 	// Which instance fires when a clock change makes a local time occur twice.
@@ -3783,7 +4051,7 @@ type Rule struct {
 	// From 1s to 3650d.
 	Every *Span `json:"every,omitempty"`
 
-	// Local dates (`2026-12-24`) without occurrences, at most 1,000.
+	// Local dates on which the schedule does not fire, such as `2026-12-24`; at most 1,000.
 	ExcludeDates []string `json:"exclude_dates,omitempty"`
 
 	// ISO 8601 repeating interval, such as `R5/2026-01-31T09:00:00Z/P1M`.
@@ -3824,16 +4092,16 @@ const RunIfEnded RunIf = "ended"
 
 // ScanAnswer: The server's evaluation of a scan.
 type ScanAnswer struct {
-	// Whether the scan was complete and advanced the watermark.
+	// Whether the server accepted the scan as a complete list of the provider's jobs.
 	Complete bool `json:"complete"`
 
-	// Resources that look changed, and are observed one by one now.
+	// Number of resources that appear to have changed. Each will now be read on its own.
 	Suspects int64 `json:"suspects"`
 }
 
 // ScanReport: The result of an execution of kind `sys.scan`: exactly one of `jobs` and `error`. It ends the lease.
 type ScanReport struct {
-	// Why not all could be read.
+	// Why the provider's jobs could not all be listed.
 	Error *string `json:"error,omitempty"`
 
 	// Every job of the provider, from all pages.
@@ -3849,11 +4117,18 @@ type ScanReport struct {
 // Schedule: A rule that creates executions. Only `rule` is required in a request. Fields that the server sets
 // (`status`, `incarnation`, `generation`) are ignored in requests, and `revision` is checked if present.
 type Schedule struct {
+	// Runs the schedule after these schedules of the same tenant (its parents), once for each nominal time that they
+	// share. `rule` must then be empty.
+	AfterSchedules []string `json:"after_schedules,omitempty"`
+
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key,omitempty"`
 
 	// Free text, at most 1 KiB.
 	Description *string `json:"description,omitempty"`
+
+	// `host`: each run is a batch with one execution for every known host that has a matching worker.
+	Each *string `json:"each,omitempty"`
 
 	// Version of the definition, from 1. Set by the server.
 	Generation *int64 `json:"generation,omitempty"`
@@ -3873,13 +4148,19 @@ type Schedule struct {
 	// Labels for filtering the schedule and its executions, at most 32.
 	Labels map[string]string `json:"labels,omitempty"`
 
+	// With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit.
+	MaxFailures *int64 `json:"max_failures,omitempty"`
+
+	// With `each`: the maximum number of hosts that run at the same time. Default: no limit.
+	MaxParallel *int64 `json:"max_parallel,omitempty"`
+
 	// What to do with occurrences that are late, after an outage for example.
 	Misfire *MisfirePolicy `json:"misfire,omitempty"`
 
 	// Notifications about the schedule and its executions. None if empty or omitted.
 	Notify *Notify `json:"notify,omitempty"`
 
-	// What happens when it will never fire again.
+	// What happens to the schedule once it will never fire again.
 	OnCompleted *OnCompleted `json:"on_completed,omitempty"`
 
 	// What to do when an occurrence comes while an execution is open.
@@ -3897,7 +4178,7 @@ type Schedule struct {
 	// Workers that get its executions first.
 	Prefers *Preference `json:"prefers,omitempty"`
 
-	// Priority of its executions, 0 to 9; 9 goes first.
+	// Priority of the schedule's executions, from 0 to 9. Higher priorities run first.
 	Priority *int64 `json:"priority,omitempty"`
 
 	// The queue for the schedule's executions. A queue is created on first use.
@@ -3913,8 +4194,11 @@ type Schedule struct {
 	// matches.
 	Revision *string `json:"revision,omitempty"`
 
-	// When it fires: exactly one kind of rule, and how it is read.
+	// When the schedule fires, such as a cron expression and its time zone. Empty with `after_schedules`.
 	Rule Rule `json:"rule"`
+
+	// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
+	RunIf *RunIf `json:"run_if,omitempty"`
 
 	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
 	// omitted.
@@ -3923,10 +4207,10 @@ type Schedule struct {
 	// Current status, set by the server and ignored in requests.
 	Status *ScheduleStatus `json:"status,omitempty"`
 
-	// Owner; must equal the one in the path.
+	// The tenant that owns the schedule. In a request, it must match the tenant in the path.
 	Tenant *string `json:"tenant,omitempty"`
 
-	// How long its executions may take.
+	// Time limits for the schedule's executions.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 
 	// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
@@ -3942,7 +4226,7 @@ type ScheduleBatch struct {
 
 // ScheduleBatchResult: Response body of `schedules:batch`; each schedule has a result of its own.
 type ScheduleBatchResult struct {
-	// One for each schedule, in request order.
+	// One result for each schedule, in request order.
 	Items []ScheduleResult `json:"items"`
 
 	// Reasons why an HTTP job or notification in the request cannot be delivered as written. Only in the response to a
@@ -3952,7 +4236,7 @@ type ScheduleBatchResult struct {
 
 // ScheduleChanges: Settings to apply to each schedule. Omitted fields stay unchanged.
 type ScheduleChanges struct {
-	// 0 to 9; 9 goes first.
+	// Priority from 0 to 9. Higher priorities run first.
 	Priority *int64 `json:"priority,omitempty"`
 
 	// The new queue. Open executions that are not leased move to it too.
@@ -3991,11 +4275,18 @@ type ScheduleDays struct {
 
 // SchedulePatch: A merge patch of `Schedule`. Omitted fields stay unchanged.
 type SchedulePatch struct {
+	// Runs the schedule after these schedules of the same tenant (its parents), once for each nominal time that they
+	// share. `rule` must then be empty.
+	AfterSchedules []string `json:"after_schedules,omitempty"`
+
 	// Limits how many executions with the same key run together in the tenant.
 	ConcurrencyKey *string `json:"concurrency_key,omitempty"`
 
 	// Free text, at most 1 KiB.
 	Description *string `json:"description,omitempty"`
+
+	// `host`: each run is a batch with one execution for every known host that has a matching worker.
+	Each *string `json:"each,omitempty"`
 
 	// Version of the definition, from 1. Set by the server.
 	Generation *int64 `json:"generation,omitempty"`
@@ -4015,13 +4306,19 @@ type SchedulePatch struct {
 	// Labels for filtering the schedule and its executions, at most 32.
 	Labels map[string]string `json:"labels,omitempty"`
 
+	// With `each`: no further host starts after this many have failed. Missed hosts do not count. Default: no limit.
+	MaxFailures *int64 `json:"max_failures,omitempty"`
+
+	// With `each`: the maximum number of hosts that run at the same time. Default: no limit.
+	MaxParallel *int64 `json:"max_parallel,omitempty"`
+
 	// What to do with occurrences that are late, after an outage for example.
 	Misfire *MisfirePolicy `json:"misfire,omitempty"`
 
 	// Notifications about the schedule and its executions. None if empty or omitted.
 	Notify *Notify `json:"notify,omitempty"`
 
-	// What happens when it will never fire again.
+	// What happens to the schedule once it will never fire again.
 	OnCompleted *OnCompleted `json:"on_completed,omitempty"`
 
 	// What to do when an occurrence comes while an execution is open.
@@ -4039,7 +4336,7 @@ type SchedulePatch struct {
 	// Workers that get its executions first.
 	Prefers *Preference `json:"prefers,omitempty"`
 
-	// Priority of its executions, 0 to 9; 9 goes first.
+	// Priority of the schedule's executions, from 0 to 9. Higher priorities run first.
 	Priority *int64 `json:"priority,omitempty"`
 
 	// The queue for the schedule's executions. A queue is created on first use.
@@ -4055,8 +4352,12 @@ type SchedulePatch struct {
 	// matches.
 	Revision *string `json:"revision,omitempty"`
 
-	// When it fires: exactly one kind of rule, and how it is read. Default: `{}`.
+	// When the schedule fires, such as a cron expression and its time zone. Empty with `after_schedules`. Default:
+	// `{}`.
 	Rule *Rule `json:"rule,omitempty"`
+
+	// How the parents' runs must end: all `succeeded` (default), at least one `failed`, or all `ended` in any state.
+	RunIf *RunIf `json:"run_if,omitempty"`
 
 	// The schedule's name, unique in the tenant. It must match the name in the path. `POST` generates one if it is
 	// omitted.
@@ -4065,10 +4366,10 @@ type SchedulePatch struct {
 	// Current status, set by the server and ignored in requests.
 	Status *ScheduleStatus `json:"status,omitempty"`
 
-	// Owner; must equal the one in the path.
+	// The tenant that owns the schedule. In a request, it must match the tenant in the path.
 	Tenant *string `json:"tenant,omitempty"`
 
-	// How long its executions may take.
+	// Time limits for the schedule's executions.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`
 
 	// `basic` means that the payload was omitted, so this object cannot be written back. Read it with `?view=full`.
@@ -4099,16 +4400,16 @@ const ScheduleStateCompleted ScheduleState = "completed"
 
 // ScheduleStatus: The current status of a schedule.
 type ScheduleStatus struct {
-	// When it was completed.
+	// When the schedule was completed.
 	CompletedAt *time.Time `json:"completed_at"`
 
-	// When it was created.
+	// When the schedule was created.
 	CreatedAt *time.Time `json:"created_at"`
 
 	// Executions that the rule created.
 	CreatedCount int64 `json:"created_count"`
 
-	// Final failures since the last success.
+	// Number of executions that failed permanently since the last success.
 	FailuresInRow int64 `json:"failures_in_row"`
 
 	// The outcome of the most recently finished execution.
@@ -4120,16 +4421,16 @@ type ScheduleStatus struct {
 	// Open executions by state.
 	Open OpenCounts `json:"open"`
 
-	// Who paused it, when and why; `null`: it is not paused.
+	// Who paused it, when and why. `null` if it is not paused.
 	Paused *Paused `json:"paused"`
 
 	// The last ten outcomes, newest first.
 	Recent []LastOutcome `json:"recent"`
 
-	// Whether it fires.
+	// Whether the schedule is active, paused or completed.
 	State ScheduleState `json:"state"`
 
-	// How its executions ended, and how many nominal times were skipped, since its creation.
+	// Counts of finished executions and skipped runs since the schedule was created.
 	Totals Totals `json:"totals"`
 
 	// The next five occurrences. Present only in the response to a dry run.
@@ -4156,7 +4457,7 @@ type SendResult struct {
 	// The provider's response or error. The audit log stores only its hash.
 	Detail *string `json:"detail,omitempty"`
 
-	// If in doubt, `unknown`.
+	// Whether the request took effect. If in doubt, send `unknown`.
 	Outcome SendOutcome `json:"outcome"`
 
 	// The provider's id of the request.
@@ -4176,7 +4477,7 @@ type SignedOff struct {
 	WorkerID string `json:"worker_id"`
 }
 
-// SkipReason: Why a nominal time did not run.
+// SkipReason: Why a scheduled time did not run.
 type SkipReason string
 
 const SkipReasonPaused SkipReason = "paused"
@@ -4209,10 +4510,10 @@ type SteerOperation struct {
 
 // SteerResource: Request body of `:steer` of a resource.
 type SteerResource struct {
-	// What to do.
+	// The action to perform.
 	Action *ResourceAction `json:"action"`
 
-	// Why, for the audit log.
+	// A reason for the audit log.
 	Reason *string `json:"reason,omitempty"`
 
 	// When a `pause` ends. Default: in 24 h.
@@ -4221,7 +4522,8 @@ type SteerResource struct {
 
 // StepAnswer: What the worker does next.
 type StepAnswer struct {
-	// Make this call once, observe, and report again. `null`: send nothing; the lease is over.
+	// The write to send to the provider, once. Then read the job and report again. `null` means that there is nothing
+	// to send, and the lease has ended.
 	Send *Mutation `json:"send"`
 }
 
@@ -4238,7 +4540,7 @@ const StepKindEnableTarget StepKind = "enable_target"
 const StepKindSoak StepKind = "soak"
 const StepKindDeleteSource StepKind = "delete_source"
 
-// StepPurpose: Why an operation exists.
+// StepPurpose: Why an operation on an external job was started.
 type StepPurpose string
 
 const StepPurposeApply StepPurpose = "apply"
@@ -4247,7 +4549,8 @@ const StepPurposeRepair StepPurpose = "repair"
 const StepPurposeMove StepPurpose = "move"
 const StepPurposeUndo StepPurpose = "undo"
 
-// StepReport: What a worker has just observed: exactly one of `job`, `absent` and `error`.
+// StepReport: A provider worker's report on one job that it has just read. Give exactly one of `job`, `absent` and
+// `error`.
 type StepReport struct {
 	// The provider says that there is no such job.
 	Absent *bool `json:"absent,omitempty"`
@@ -4255,10 +4558,10 @@ type StepReport struct {
 	// Name and version of the adapter.
 	AdapterVersion *string `json:"adapter_version,omitempty"`
 
-	// Why it could not be read.
+	// Why the job could not be read.
 	Error *string `json:"error,omitempty"`
 
-	// The job is there.
+	// The job, if it exists at the provider.
 	Job *ProviderJob `json:"job,omitempty"`
 
 	// The lease of the step.
@@ -4345,13 +4648,13 @@ type SubmitExecution struct {
 	// What to do with a `due_at` in the past.
 	Past *PastPolicy `json:"past,omitempty"`
 
-	// Given to the worker; at most 256 KiB.
+	// The job's input, which the worker receives; at most 256 KiB.
 	Payload json.RawMessage `json:"payload,omitempty"`
 
 	// Workers that get the first chance to claim the execution.
 	Prefers *Preference `json:"prefers,omitempty"`
 
-	// 0 to 9; 9 goes first.
+	// Priority from 0 to 9. Higher priorities run first.
 	Priority *int64 `json:"priority,omitempty"`
 
 	// Name of the queue. A queue is created on first use.
@@ -4417,7 +4720,7 @@ const SyncStateDuplicate SyncState = "duplicate"
 const SyncStateQuarantined SyncState = "quarantined"
 const SyncStateStale SyncState = "stale"
 
-// Tenant: An isolation and quota boundary.
+// Tenant: A namespace for schedules and executions with its own quotas, usually one team or customer.
 type Tenant struct {
 	// Maximum number of concurrent leases; other executions wait. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
@@ -4432,7 +4735,8 @@ type Tenant struct {
 	// How long to keep the tenant's finished executions if their queue sets no retention.
 	Retention *QueueRetention `json:"retention,omitempty"`
 
-	// Opaque; the ETag. Checked in a request if present.
+	// The object's ETag, an opaque value. If a request includes it, the change applies only if the revision still
+	// matches.
 	Revision *string `json:"revision,omitempty"`
 
 	// Maximum number of schedules; creating more is rejected. `null`: no limit.
@@ -4441,7 +4745,7 @@ type Tenant struct {
 	// Current status, set by the server and ignored in requests.
 	Status *TenantStatus `json:"status,omitempty"`
 
-	// Its name; must equal the one in the path.
+	// The object's name. In a request, it must match the name in the path.
 	Tenant *string `json:"tenant,omitempty"`
 
 	// The tenant's share of a queue's leases, relative to other tenants' weights: 1 to 10,000.
@@ -4450,13 +4754,13 @@ type Tenant struct {
 
 // TenantStats: A tenant's share of a queue.
 type TenantStats struct {
-	// Its open executions in this queue.
+	// The tenant's open executions in this queue.
 	Backlog Backlog `json:"backlog"`
 
 	// Name of the tenant.
 	Tenant string `json:"tenant"`
 
-	// Its weight in this queue.
+	// The tenant's weight in this queue.
 	Weight int64 `json:"weight"`
 }
 
@@ -4465,28 +4769,28 @@ type TenantStatus struct {
 	// When the tenant was created.
 	CreatedAt *time.Time `json:"created_at"`
 
-	// The operation that is deleting it; `null`: none is.
+	// The operation that is deleting the tenant, or `null`.
 	Deletion *string `json:"deletion"`
 
-	// Who paused it, when and why; `null`: it is not paused.
+	// Who paused it, when and why. `null` if it is not paused.
 	Paused *Paused `json:"paused"`
 }
 
 // TenantUsage: A tenant's usage and quotas.
 type TenantUsage struct {
-	// Live leases of its executions.
+	// Number of the tenant's executions that workers are running.
 	Leased int64 `json:"leased"`
 
-	// Maximum number of live leases that it may have; `null`: no limit.
+	// Maximum number of the tenant's executions that may run at once. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased"`
 
-	// Its executions that are not final.
+	// Number of the tenant's executions that have not finished.
 	OpenExecutions int64 `json:"open_executions"`
 
 	// Maximum number of open executions that it may have; `null`: no limit.
 	OpenExecutionsMax *int64 `json:"open_executions_max"`
 
-	// Schedules, completed ones too.
+	// Number of schedules, including completed ones.
 	Schedules int64 `json:"schedules"`
 
 	// Maximum number of schedules that it may have; `null`: no limit.
@@ -4496,16 +4800,16 @@ type TenantUsage struct {
 	Tenant string `json:"tenant"`
 }
 
-// TestPolicy: Asks what a policy would have said of the latest plans.
+// TestPolicy: A request to check the latest plans against a policy, without storing the policy.
 type TestPolicy struct {
-	// How many plans. Default: 20.
+	// Number of recent plans to check. Default: 20.
 	Last *int64 `json:"last,omitempty"`
 
-	// It is taken as active, whatever its status. Default: `{}`.
+	// The policy to test. It is treated as active, whatever its status. Default: `{}`.
 	Spec *PolicySpec `json:"spec,omitempty"`
 }
 
-// TestedPlan: What a policy would have said of one plan.
+// TestedPlan: The result of checking one plan against the tested policy.
 type TestedPlan struct {
 	// The collection that the plan changes.
 	Collection string `json:"collection"`
@@ -4519,7 +4823,7 @@ type TestedPlan struct {
 
 // TestedPlans: Response body of a test of a policy.
 type TestedPlans struct {
-	// Newest first.
+	// The results for each plan, newest first.
 	Plans []TestedPlan `json:"plans"`
 }
 
@@ -4529,7 +4833,7 @@ type Throttle struct {
 	// Maximum number of concurrent leases (slots, for a key). Not available for a kind. `null`: no limit.
 	MaxLeased *int64 `json:"max_leased,omitempty"`
 
-	// How many leases may be granted in a span of time. `null`: no limit.
+	// Rate limit for granting leases. `null`: no limit.
 	Rate *Rate `json:"rate,omitempty"`
 
 	// Current status, set by the server and ignored in requests.
@@ -4544,7 +4848,7 @@ type ThrottleStatus struct {
 	// Name of the object; `tenant/key` for a concurrency key.
 	Name string `json:"name"`
 
-	// When the ramp after a pause is over; `null`: there is none.
+	// When resumed work will have ramped up to full speed. `null` if it is not ramping up.
 	RampEndsAt *time.Time `json:"ramp_ends_at"`
 
 	// What is throttled: `cluster`, `tenant`, `queue`, `kind` or `key`.
@@ -4572,10 +4876,10 @@ type Token struct {
 	// When it was created.
 	CreatedAt *time.Time `json:"created_at"`
 
-	// When it ends by itself; `null`: it does not.
+	// When the token expires. `null` if it does not.
 	ExpiresAt *time.Time `json:"expires_at"`
 
-	// When it was used last, to the hour; `null`: not yet.
+	// When the token was last used, to the hour. `null` if it was never used.
 	LastUsedAt *time.Time `json:"last_used_at"`
 
 	// The token that this one was derived from. This token ends when its parent does.
@@ -4600,7 +4904,7 @@ type Token struct {
 	Token string `json:"token"`
 }
 
-// Totals: Counts since creation.
+// Totals: Counts of a schedule's outcomes since it was created.
 type Totals struct {
 	// Executions that ended `cancelled`.
 	Cancelled int64 `json:"cancelled"`
@@ -4611,25 +4915,25 @@ type Totals struct {
 	// Executions that ended `expired`.
 	Expired int64 `json:"expired"`
 
-	// Nominal times that did not run, by reason.
+	// Number of scheduled times that did not run, by reason. `parent` counts all skips that a parent schedule caused.
 	Skipped map[string]int64 `json:"skipped"`
 
 	// Executions that ended `succeeded`.
 	Succeeded int64 `json:"succeeded"`
 }
 
-// TransferLeadership: Request body of `:transfer-leadership`: which node shall lead.
+// TransferLeadership: Request body of `:transfer-leadership`.
 type TransferLeadership struct {
-	// Id of the voter that shall lead; `null`: the most advanced one.
+	// Id of the voter that should become the leader. With `null`, the most up-to-date voter is chosen.
 	To *int64 `json:"to,omitempty"`
 }
 
-// Transferred: Response body of `:transfer-leadership`: who leads now.
+// Transferred: Response body of `:transfer-leadership`.
 type Transferred struct {
-	// Who leads, as far as the responding node knows.
+	// Id of the leader, as far as the responding node knows.
 	Leader *int64 `json:"leader"`
 
-	// Another node leads now.
+	// Whether another node is now the leader.
 	Transferred bool `json:"transferred"`
 }
 
@@ -4651,7 +4955,7 @@ type TriggerSchedule struct {
 	Reason *string `json:"reason,omitempty"`
 }
 
-// Tzdata: The zone data that the cluster plans with.
+// Tzdata: The time zone data that the cluster uses to compute the times of schedules.
 type Tzdata struct {
 	// When the release was activated; `null` if the cluster still uses the release built into the binary.
 	ActivatedAt *time.Time `json:"activated_at"`
@@ -4665,10 +4969,10 @@ type Tzdata struct {
 	// Name of the active release.
 	Release string `json:"release"`
 
-	// Some schedules may still show times of the former release.
+	// Whether the schedules' times are still being recomputed after the release was activated.
 	Replanning bool `json:"replanning"`
 
-	// How many time zones it has, aliases included.
+	// Number of time zones in the release, including aliases.
 	Zones int64 `json:"zones"`
 }
 
@@ -4683,7 +4987,7 @@ type Unique struct {
 
 // Upcoming: The next occurrence of a schedule.
 type Upcoming struct {
-	// When it fires.
+	// When the schedule fires next.
 	Next NextOccurrence `json:"next"`
 
 	// Queue of its executions.
@@ -4696,9 +5000,9 @@ type Upcoming struct {
 	Tenant string `json:"tenant"`
 }
 
-// UpcomingOccurrences: Response body of `/v1/upcoming`: what comes next.
+// UpcomingOccurrences: Response body of `/v1/upcoming`: the schedules that fire next.
 type UpcomingOccurrences struct {
-	// By due time, earliest first; one for each schedule.
+	// The next occurrence of each schedule, earliest first.
 	Occurrences []Upcoming `json:"occurrences"`
 }
 
@@ -4708,36 +5012,36 @@ type View string
 const ViewBasic View = "basic"
 const ViewFull View = "full"
 
-// WaitingWork: Work that waits, with what it waits for.
+// WaitingWork: One waiting execution, or a group of similar ones, with the reason for the wait.
 type WaitingWork struct {
 	// Whether `count` is a lower bound, because only the front of the queue was examined.
 	AtLeast bool `json:"at_least"`
 
-	// Concurrency key that it has.
+	// The concurrency key of the executions.
 	ConcurrencyKey *string `json:"concurrency_key"`
 
 	// Number of executions in this entry.
 	Count int64 `json:"count"`
 
-	// Its id, for one execution.
+	// The execution's id, if the entry describes a single execution.
 	ExecutionID *string `json:"execution_id"`
 
-	// Name of the handler that it needs.
+	// The job kind, which names the handler that a worker must have.
 	Kind *string `json:"kind"`
 
 	// Labels that a worker must have to claim the execution.
 	Requires map[string]string `json:"requires"`
 
-	// Since when the first of them has been ready.
+	// When the first of these executions became ready.
 	Since *time.Time `json:"since"`
 
-	// State of the one execution.
+	// The execution's state, if the entry describes a single execution.
 	State *string `json:"state"`
 
 	// Name of the tenant.
 	Tenant string `json:"tenant"`
 
-	// What holds it back; `null`: nothing does.
+	// The check that blocks these executions. `null` if none does.
 	WaitingFor *ExplainedGate `json:"waiting_for"`
 }
 
@@ -4755,28 +5059,28 @@ type Worker struct {
 	// Whether the worker was asked to stop claiming.
 	Draining bool `json:"draining"`
 
-	// When it first called this leader.
+	// When the current leader first received a request from the worker.
 	FirstSeenAt *time.Time `json:"first_seen_at"`
 
-	// Kinds of its last claim; `null`: all.
+	// The job kinds named in the worker's last claim. `null` means all.
 	Kinds []string `json:"kinds"`
 
-	// Labels of its last claim.
+	// The labels sent in the worker's last claim.
 	Labels map[string]string `json:"labels"`
 
-	// When it last called.
+	// When the leader last received a request from the worker.
 	LastSeenAt *time.Time `json:"last_seen_at"`
 
-	// Live leases it holds.
+	// Number of executions that the worker is running.
 	Leased int64 `json:"leased"`
 
 	// Number of the worker's claims that are waiting for work.
 	Polling int64 `json:"polling"`
 
-	// Queues of its last claim; `*`: every queue.
+	// The queues named in the worker's last claim. `*` means every queue.
 	Queues []string `json:"queues"`
 
-	// Id that it claims under.
+	// The id that the worker sends in its claims.
 	WorkerID string `json:"worker_id"`
 }
 
@@ -4788,19 +5092,19 @@ type WorkerError struct {
 	// A human-readable error message.
 	Message *string `json:"message,omitempty"`
 
-	// What kind of error, at most 128 bytes; compared with `retry.non_retryable`.
+	// The error's type, at most 128 bytes. If it is listed in `retry.non_retryable`, the execution is not retried.
 	Type *string `json:"type,omitempty"`
 }
 
 // ZoneChange: A clock change of the rule's zone.
 type ZoneChange struct {
-	// First instant of the new offset.
+	// When the new UTC offset takes effect.
 	At time.Time `json:"at"`
 
-	// Local time before it.
+	// The local time just before the change.
 	From string `json:"from"`
 
-	// Local time after it.
+	// The local time just after the change.
 	To string `json:"to"`
 }
 
@@ -4942,8 +5246,8 @@ type AcceptClockOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// AcceptClock sends POST /v1/cluster:accept-clock. Accepts the leader's current wall clock, and responds when
-// cluster time follows it.
+// AcceptClock sends POST /v1/cluster:accept-clock. Accepts the leader's current wall clock, and responds once the
+// cluster uses that time.
 func (c Calls) AcceptClock(ctx context.Context, options *AcceptClockOptions) (*LeaderClock, error) {
 	return fetch[LeaderClock](ctx, c, "POST", "/v1/cluster:accept-clock", nil, options)
 }
@@ -5050,7 +5354,8 @@ type GetControlSummaryOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetControlSummary sends GET /v1/drift:summary. Counts drift, operations and plans that wait.
+// GetControlSummary sends GET /v1/drift:summary. Shows counts of drifted resources, pending operations and plans
+// that are waiting for approval.
 func (c Calls) GetControlSummary(ctx context.Context, options *GetControlSummaryOptions) (*ControlSummary, error) {
 	return fetch[ControlSummary](ctx, c, "GET", "/v1/drift:summary", nil, options)
 }
@@ -5221,7 +5526,8 @@ type ResumeKindOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// ResumeKind sends POST /v1/kinds/{kind}:resume. Grants it again.
+// ResumeKind sends POST /v1/kinds/{kind}:resume. Resumes a paused job kind, so that workers can claim its
+// executions again.
 func (c Calls) ResumeKind(ctx context.Context, kindID string, body *Pause, options *ResumeKindOptions) (*KindPause, error) {
 	return fetch[KindPause](ctx, c, "POST", at("/v1/kinds/%s:resume", kindID), body, options)
 }
@@ -5507,8 +5813,8 @@ type RejectPlanOptions struct {
 	Reason string `query:"reason"`
 }
 
-// RejectPlan sends POST /v1/plans/{plan}:reject. Rejects a plan until it is reopened, also if its changes are
-// planned again. Changes already applied are not undone.
+// RejectPlan sends POST /v1/plans/{plan}:reject. Rejects a plan. New plans with the same changes are rejected too,
+// until somebody reopens this one. Changes already applied are not undone.
 func (c Calls) RejectPlan(ctx context.Context, planID string, body PlanDecision, options *RejectPlanOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", at("/v1/plans/%s:reject", planID), body, options)
 }
@@ -5520,8 +5826,8 @@ type ReopenPlanOptions struct {
 	Reason string `query:"reason"`
 }
 
-// ReopenPlan sends POST /v1/plans/{plan}:reopen. Lifts the rejection of a plan, or lets a plan continue that a
-// failed wave has stopped.
+// ReopenPlan sends POST /v1/plans/{plan}:reopen. Reopens a plan that was rejected, or whose rollout stopped because
+// too many changes failed.
 func (c Calls) ReopenPlan(ctx context.Context, planID string, body PlanDecision, options *ReopenPlanOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", at("/v1/plans/%s:reopen", planID), body, options)
 }
@@ -5533,8 +5839,8 @@ type CreateRollbackOptions struct {
 	Reason string `query:"reason"`
 }
 
-// CreateRollback sends POST /v1/plans:rollback. Creates a plan that restores earlier versions and pins the versions
-// that it replaces.
+// CreateRollback sends POST /v1/plans:rollback. Creates a plan that restores earlier versions. To apply a
+// rolled-back change again later, a plan must set `unpin`.
 func (c Calls) CreateRollback(ctx context.Context, body CreateRollback, options *CreateRollbackOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", "/v1/plans:rollback", body, options)
 }
@@ -5550,7 +5856,7 @@ type ListPoliciesOptions struct {
 	Cursor string `query:"cursor"`
 }
 
-// ListPolicies sends GET /v1/policies. Lists policies, with versions that take effect later.
+// ListPolicies sends GET /v1/policies. Lists policies, including versions that take effect later.
 func (c Calls) ListPolicies(ctx context.Context, options *ListPoliciesOptions) (*Page[PolicyVersion], error) {
 	return fetch[Page[PolicyVersion]](ctx, c, "GET", "/v1/policies", nil, options)
 }
@@ -5662,7 +5968,8 @@ type PutQueueOptions struct {
 	IfNoneMatch string `header:"If-None-Match"`
 }
 
-// PutQueue sends PUT /v1/queues/{queue}. Creates or replaces a queue; equal content changes nothing.
+// PutQueue sends PUT /v1/queues/{queue}. Creates or replaces a queue; sending the same content again changes
+// nothing.
 func (c Calls) PutQueue(ctx context.Context, queueID string, body Queue, options *PutQueueOptions) (*Queue, error) {
 	return fetch[Queue](ctx, c, "PUT", at("/v1/queues/%s", queueID), body, options)
 }
@@ -5703,7 +6010,7 @@ type PutDeadLetterLimitOptions struct {
 }
 
 // PutDeadLetterLimit sends PUT /v1/queues/{queue}/dead-letter-limit. Limits the number of dead letters in a queue;
-// `{}` removes the limit. The queue's stats show it.
+// `{}` removes the limit. The queue's statistics show the current limit.
 func (c Calls) PutDeadLetterLimit(ctx context.Context, queueID string, body DeadLetterLimit, options *PutDeadLetterLimitOptions) (*DeadLetterLimit, error) {
 	return fetch[DeadLetterLimit](ctx, c, "PUT", at("/v1/queues/%s/dead-letter-limit", queueID), body, options)
 }
@@ -5769,8 +6076,8 @@ type PutQueueNotifyOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutQueueNotify sends PUT /v1/queues/{queue}/notify. Names the channels that hear about all jobs in a queue; `{}`
-// removes them. Each job uses its own tenant's channels.
+// PutQueueNotify sends PUT /v1/queues/{queue}/notify. Sets the channels that are notified about all jobs in a
+// queue; `{}` removes them. Each job uses its own tenant's channels.
 func (c Calls) PutQueueNotify(ctx context.Context, queueID string, body Notify, options *PutQueueNotifyOptions) (*Notify, error) {
 	return fetch[Notify](ctx, c, "PUT", at("/v1/queues/%s/notify", queueID), body, options)
 }
@@ -5984,8 +6291,8 @@ type SteerResourceOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// SteerResource sends POST /v1/resources/{resource}:steer. Observes, repairs or pauses a schedule at a provider, or
-// decides on its operation.
+// SteerResource sends POST /v1/resources/{resource}:steer. Rereads, repairs, pauses or resumes an external job, or
+// approves, undoes or abandons its current operation.
 func (c Calls) SteerResource(ctx context.Context, resourceID string, body SteerResource, options *SteerResourceOptions) (*ResourceHealth, error) {
 	return fetch[ResourceHealth](ctx, c, "POST", at("/v1/resources/%s:steer", resourceID), body, options)
 }
@@ -6096,9 +6403,126 @@ type PutTenantOptions struct {
 	IfNoneMatch string `header:"If-None-Match"`
 }
 
-// PutTenant sends PUT /v1/tenants/{tenant}. Creates or replaces a tenant; equal content changes nothing.
+// PutTenant sends PUT /v1/tenants/{tenant}. Creates or replaces a tenant; sending the same content again changes
+// nothing.
 func (c Calls) PutTenant(ctx context.Context, tenantID string, body Tenant, options *PutTenantOptions) (*Tenant, error) {
 	return fetch[Tenant](ctx, c, "PUT", at("/v1/tenants/%s", tenantID), body, options)
+}
+
+// ListBatchesOptions has the optional parameters of [Calls.ListBatches].
+type ListBatchesOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	PageSize int64 `query:"page_size"`
+
+	Cursor string `query:"cursor"`
+
+	State string `query:"state"`
+
+	Schedule string `query:"schedule"`
+
+	Label string `query:"label"`
+
+	View string `query:"view"`
+}
+
+// ListBatches sends GET /v1/tenants/{tenant}/batches. Lists batches, newest first. A batch is kept for 14 days
+// after it ends.
+func (c Calls) ListBatches(ctx context.Context, tenantID string, options *ListBatchesOptions) (*Page[Batch], error) {
+	return fetch[Page[Batch]](ctx, c, "GET", at("/v1/tenants/%s/batches", tenantID), nil, options)
+}
+
+// CreateBatchOptions has the optional parameters of [Calls.CreateBatch].
+type CreateBatchOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// CreateBatch sends POST /v1/tenants/{tenant}/batches. Creates a batch: a group of executions with counters, and
+// follow-ups that are submitted when it ends. Add members by submitting executions with `?batch=ID`.
+func (c Calls) CreateBatch(ctx context.Context, tenantID string, body *CreateBatch, options *CreateBatchOptions) (*Batch, error) {
+	return fetch[Batch](ctx, c, "POST", at("/v1/tenants/%s/batches", tenantID), body, options)
+}
+
+// GetBatchOptions has the optional parameters of [Calls.GetBatch].
+type GetBatchOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+}
+
+// GetBatch sends GET /v1/tenants/{tenant}/batches/{batch}. Reads a batch with its counts.
+func (c Calls) GetBatch(ctx context.Context, tenantID string, batchID string, options *GetBatchOptions) (*Batch, error) {
+	return fetch[Batch](ctx, c, "GET", at("/v1/tenants/%s/batches/%s", tenantID, batchID), nil, options)
+}
+
+// ListBatchMembersOptions has the optional parameters of [Calls.ListBatchMembers].
+type ListBatchMembersOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	PageSize int64 `query:"page_size"`
+
+	Cursor string `query:"cursor"`
+
+	State string `query:"state"`
+}
+
+// ListBatchMembers sends GET /v1/tenants/{tenant}/batches/{batch}/members. Lists the members of a batch in the
+// order in which they were added, or by host.
+func (c Calls) ListBatchMembers(ctx context.Context, tenantID string, batchID string, options *ListBatchMembersOptions) (*Page[BatchMember], error) {
+	return fetch[Page[BatchMember]](ctx, c, "GET", at("/v1/tenants/%s/batches/%s/members", tenantID, batchID), nil, options)
+}
+
+// CancelBatchOptions has the optional parameters of [Calls.CancelBatch].
+type CancelBatchOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// CancelBatch sends POST /v1/tenants/{tenant}/batches/{batch}:cancel. Cancels a batch and its unfinished members.
+// Its `on_success`, `on_failure` and `on_end` jobs are not submitted.
+func (c Calls) CancelBatch(ctx context.Context, tenantID string, batchID string, body *Cancel, options *CancelBatchOptions) (*Batch, error) {
+	return fetch[Batch](ctx, c, "POST", at("/v1/tenants/%s/batches/%s:cancel", tenantID, batchID), body, options)
+}
+
+// RetryBatchOptions has the optional parameters of [Calls.RetryBatch].
+type RetryBatchOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// RetryBatch sends POST /v1/tenants/{tenant}/batches/{batch}:retry. Replays the failed members of a batch. For a
+// schedule with `each: host`, this creates a new batch that skips the hosts that succeeded.
+func (c Calls) RetryBatch(ctx context.Context, tenantID string, batchID string, options *RetryBatchOptions) (*Batch, error) {
+	return fetch[Batch](ctx, c, "POST", at("/v1/tenants/%s/batches/%s:retry", tenantID, batchID), nil, options)
+}
+
+// SealBatchOptions has the optional parameters of [Calls.SealBatch].
+type SealBatchOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// SealBatch sends POST /v1/tenants/{tenant}/batches/{batch}:seal. Seals a batch, so that it ends when all its
+// members have ended.
+func (c Calls) SealBatch(ctx context.Context, tenantID string, batchID string, options *SealBatchOptions) (*Batch, error) {
+	return fetch[Batch](ctx, c, "POST", at("/v1/tenants/%s/batches/%s:seal", tenantID, batchID), nil, options)
 }
 
 // ListCalendarsOptions has the optional parameters of [Calls.ListCalendars].
@@ -6229,7 +6653,7 @@ type GetChannelOptions struct {
 	MinIndex int64 `query:"min_index"`
 }
 
-// GetChannel sends GET /v1/tenants/{tenant}/channels/{channel}. Reads a channel, and whether it delivers.
+// GetChannel sends GET /v1/tenants/{tenant}/channels/{channel}. Reads a channel with its delivery status.
 func (c Calls) GetChannel(ctx context.Context, tenantID string, channelID string, options *GetChannelOptions) (*Channel, error) {
 	return fetch[Channel](ctx, c, "GET", at("/v1/tenants/%s/channels/%s", tenantID, channelID), nil, options)
 }
@@ -6406,6 +6830,10 @@ type SubmitExecutionOptions struct {
 
 	KeepLatest bool `query:"keep_latest"`
 
+	Batch string `query:"batch"`
+
+	AddedBy string `query:"added_by"`
+
 	IdempotencyKey string `header:"Idempotency-Key"`
 
 	Prefer string `header:"Prefer"`
@@ -6551,6 +6979,10 @@ type SubmitExecutionsOptions struct {
 
 	KeepLatest bool `query:"keep_latest"`
 
+	Batch string `query:"batch"`
+
+	AddedBy string `query:"added_by"`
+
 	IdempotencyKey string `header:"Idempotency-Key"`
 
 	Prefer string `header:"Prefer"`
@@ -6560,6 +6992,37 @@ type SubmitExecutionsOptions struct {
 // accepted or rejected on its own.
 func (c Calls) SubmitExecutions(ctx context.Context, tenantID string, body SubmitBatch, options *SubmitExecutionsOptions) (*SubmitBatchResult, error) {
 	return fetch[SubmitBatchResult](ctx, c, "POST", at("/v1/tenants/%s/executions:batch", tenantID), body, options)
+}
+
+// ListHostsOptions has the optional parameters of [Calls.ListHosts].
+type ListHostsOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	PageSize int64 `query:"page_size"`
+
+	Cursor string `query:"cursor"`
+}
+
+// ListHosts sends GET /v1/tenants/{tenant}/hosts. Lists the known values of the worker label `host`, by name.
+func (c Calls) ListHosts(ctx context.Context, tenantID string, options *ListHostsOptions) (*Page[Host], error) {
+	return fetch[Page[Host]](ctx, c, "GET", at("/v1/tenants/%s/hosts", tenantID), nil, options)
+}
+
+// RetireHostOptions has the optional parameters of [Calls.RetireHost].
+type RetireHostOptions struct {
+	DryRun bool `query:"dry_run"`
+
+	Reason string `query:"reason"`
+
+	IdempotencyKey string `header:"Idempotency-Key"`
+}
+
+// RetireHost sends DELETE /v1/tenants/{tenant}/hosts/{host}. Retires a host, so that later runs do not wait for it.
+// Stop its workers first, or it is recorded again.
+func (c Calls) RetireHost(ctx context.Context, tenantID string, hostID string, options *RetireHostOptions) error {
+	return send(ctx, c, "DELETE", at("/v1/tenants/%s/hosts/%s", tenantID, hostID), nil, options, nil)
 }
 
 // GetIndexedLabelsOptions has the optional parameters of [Calls.GetIndexedLabels].
@@ -6711,7 +7174,8 @@ type ResumeKeyOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// ResumeKey sends POST /v1/tenants/{tenant}/keys/{key}:resume. Grants it again.
+// ResumeKey sends POST /v1/tenants/{tenant}/keys/{key}:resume. Resumes a paused concurrency key, so that workers
+// can claim its executions again.
 func (c Calls) ResumeKey(ctx context.Context, tenantID string, keyID string, body *Pause, options *ResumeKeyOptions) (*KeyLimits, error) {
 	return fetch[KeyLimits](ctx, c, "POST", at("/v1/tenants/%s/keys/%s:resume", tenantID, keyID), body, options)
 }
@@ -6739,8 +7203,8 @@ type PutTenantNotifyOptions struct {
 	IdempotencyKey string `header:"Idempotency-Key"`
 }
 
-// PutTenantNotify sends PUT /v1/tenants/{tenant}/notify. Names the channels that hear about all jobs of a tenant;
-// `{}` removes them.
+// PutTenantNotify sends PUT /v1/tenants/{tenant}/notify. Sets the channels that are notified about all jobs of a
+// tenant; `{}` removes them.
 func (c Calls) PutTenantNotify(ctx context.Context, tenantID string, body Notify, options *PutTenantNotifyOptions) (*Notify, error) {
 	return fetch[Notify](ctx, c, "PUT", at("/v1/tenants/%s/notify", tenantID), body, options)
 }
@@ -6866,10 +7330,27 @@ type PutScheduleOptions struct {
 	IfNoneMatch string `header:"If-None-Match"`
 }
 
-// PutSchedule sends PUT /v1/tenants/{tenant}/schedules/{schedule}. Creates or replaces a schedule; equal content
-// changes nothing.
+// PutSchedule sends PUT /v1/tenants/{tenant}/schedules/{schedule}. Creates or replaces a schedule; sending the same
+// content again changes nothing.
 func (c Calls) PutSchedule(ctx context.Context, tenantID string, scheduleID string, body Schedule, options *PutScheduleOptions) (*Schedule, error) {
 	return fetch[Schedule](ctx, c, "PUT", at("/v1/tenants/%s/schedules/%s", tenantID, scheduleID), body, options)
+}
+
+// GetChainOptions has the optional parameters of [Calls.GetChain].
+type GetChainOptions struct {
+	Consistency string `query:"consistency"`
+
+	MinIndex int64 `query:"min_index"`
+
+	NominalAt time.Time `query:"nominal_at"`
+
+	Execution string `query:"execution"`
+}
+
+// GetChain sends GET /v1/tenants/{tenant}/schedules/{schedule}/chain. Shows this schedule with all schedules that
+// run before or after it, and the state of each for one scheduled time (by default the latest).
+func (c Calls) GetChain(ctx context.Context, tenantID string, scheduleID string, options *GetChainOptions) (*Chain, error) {
+	return fetch[Chain](ctx, c, "GET", at("/v1/tenants/%s/schedules/%s/chain", tenantID, scheduleID), nil, options)
 }
 
 // ScheduleDaysOptions has the optional parameters of [Calls.ScheduleDays].
@@ -7158,7 +7639,7 @@ type RotateTokenOptions struct {
 }
 
 // RotateToken sends POST /v1/tokens/{token}:rotate. Replaces a token's secret. The old secret, and the tokens
-// minted with it, expire after `keep_old`.
+// derived with it, expire after `keep_old`.
 func (c Calls) RotateToken(ctx context.Context, tokenID string, body *RotateToken, options *RotateTokenOptions) (*NewToken, error) {
 	return fetch[NewToken](ctx, c, "POST", at("/v1/tokens/%s:rotate", tokenID), body, options)
 }

@@ -85,7 +85,11 @@ def test_an_asyncio_batch_fails_and_succeeds_after_a_retry(app, working, ends):
 
     with working() as settle:
         asyncio.run(main(settle))
-    assert sorted(one[:2] for one in ends.seen) == [("on_end", "failed"), ("on_failure", "failed"), ("on_success", "succeeded")]
+    assert sorted(one[:2] for one in ends.seen) == [
+        ("on_end", "failed"),
+        ("on_failure", "failed"),
+        ("on_success", "succeeded"),
+    ]
 
 
 def test_a_block_that_raises_cancels_its_batch(app, working, ends):

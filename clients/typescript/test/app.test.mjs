@@ -56,7 +56,7 @@ test("mistakes in definitions and options are named", async () => {
   const task = app.task("t");
   assert.throws(() => app.task("t"), /already defined/);
   assert.throws(() => app.task("send mail"), /invalid task name/);
-  assert.throws(() => app.periodic("p", {}, () => {}), /needs cron, every or rule/);
+  assert.throws(() => app.periodic("p", {}, () => {}), /needs cron, every, rule or after/);
   await assert.rejects(task.enqueue([1]), /must be an object/);
   await assert.rejects(task.enqueue({}, { delay: NaN }), /delay must be a finite number/);
   await assert.rejects(task.enqueue({}, { runAt: new Date("soon") }), /invalid Date/);

@@ -125,7 +125,7 @@ class App:
         misfire: MisfirePolicy | None = None,
         **options: Unpack[TaskOptions],
     ) -> TaskDecorator:
-        """Registers a task that runs on a cron expression, `every` interval, or `after` other periodic tasks or schedule ids.
+        """Registers a task that runs on a cron expression, `every` interval, or `after` periodic tasks or schedule ids.
 
         `run_if`: how the parents must end: all "succeeded" (default), one "failed", or all "ended" in any way.
         `each="host"`: run once on every host, on at most `max_parallel` at a time, and stop after `max_failures`.

@@ -153,7 +153,9 @@ class Enqueuer(Generic[P, R]):
         if parent["state"] != "succeeded":
             raise ResultUnavailable(f"{name} has no result, because it is {parent['state'] or 'no longer in history'}")
         if parent["truncated"]:
-            raise ResultUnavailable(f"the results of the parents are too large together; get {name} with handle(id).result()")
+            raise ResultUnavailable(
+                f"the results of the parents are too large together; get {name} with handle(id).result()"
+            )
         return cast(R, _restored(name, parent["result"], self._definition.result_type))
 
     def _schedule_id(self) -> str:

@@ -45,7 +45,7 @@ _RUNS_MAX = 10_000
 
 
 def make_job(payload: Any = None, *, stop_reason: str | None = None, **lease: Any) -> Job:
-    """Builds a `Job` for calling a handler directly. `lease` sets fields of `job.lease`, such as `attempt=3` or `batch_id`."""
+    """Builds a `Job` for calling a handler directly. `lease` sets fields of `job.lease`, such as `batch_id`."""
     if unknown := lease.keys() - Lease.__annotations__.keys():
         raise TypeError(f"a lease has no field {min(unknown)!r}")
     fields = {

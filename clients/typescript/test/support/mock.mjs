@@ -37,7 +37,7 @@ export async function mockServer(respond, tls = undefined) {
 /** Accepts a single or a batch submission. The execution id is the payload's `n`. */
 export function accept({ path, body }) {
   const execution = (item) => ({ execution_id: `id-${item.payload?.n}`, state: "a_later_state", a_later_field: 1 });
-  if (!path.endsWith(":batch")) return { status: 201, body: execution(body) };
+  if (!path.includes(":batch")) return { status: 201, body: execution(body) };
   return {
     body: {
       items: body.items.map((item) => ({
