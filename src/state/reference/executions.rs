@@ -76,6 +76,15 @@ impl Default for New {
     }
 }
 
+/// Takes a payload over a kibibyte out of its row.
+fn take_body(row: &mut Execution) -> Option<Vec<u8>> {
+    let len = u32::try_from(row.template.payload.len()).expect("fits");
+    (len > 1_024).then(|| {
+        row.payload = StoredPayload::Body { len };
+        std::mem::take(&mut row.template.payload)
+    })
+}
+
 fn total_deadline(row: &Execution) -> Option<Timestamp> {
     Some(row.started_at?.plus(row.template.timeouts.total?))
 }
@@ -144,13 +153,7 @@ impl Model {
         };
         row.delivery_id = self.delivery_id(&row);
         self.note(self.operation, |tally| tally.made += 1);
-        let mut body = None;
-        if row.template.payload.len() > 1_024 {
-            let payload = std::mem::take(&mut row.template.payload);
-            let len = u32::try_from(payload.len()).expect("fits");
-            row.payload = StoredPayload::Body { len };
-            body = Some(payload);
-        }
+        let body = take_body(&mut row);
         let name = (new.tenant, id.to_string());
         if !minted {
             let chosen = Chosen {
@@ -251,10 +254,8 @@ impl Model {
             Held::Answers(id) => return answer(Written::Existing, id),
             Held::Passes(leaving, behind) => (leaving, behind.or(command.after.clone())),
         };
-        let links = command.batch.as_ref();
-        let links = links
-            .map(|add| self.admit_member(tenant, add))
-            .transpose()?;
+        let admit = |add| self.admit_member(tenant, add);
+        let links = command.batch.as_ref().map(admit).transpose()?;
         self.may_put_into(&command.tenant, &command.queue)?;
         self.room(tenant, self.queue(&command.queue), leaving.as_ref())?;
         let mut awaited = self.awaited(tenant, after)?;

@@ -16,6 +16,11 @@ use punctual_model::command::outcome::{Outcome, Refusal, Written};
 use punctual_model::execution::{Execution, ExecutionState, FinalReason, Labels, StoredPayload};
 use punctual_model::host::{Host, NoteHosts, RetireHost, name_in};
 
+/// Whether `row` is a run on every host whose batch has started.
+pub(super) fn is_on_hosts(row: &Execution) -> bool {
+    row.is_host_run() && row.started_at.is_some()
+}
+
 impl Model {
     /// A host with the workers that were seen in the last seven days, if it has any.
     fn host(&self, name: &Name) -> Option<Host> {

@@ -1,5 +1,6 @@
 //! New executions of a schedule while others of it are open.
 
+use super::hosts::is_on_hosts;
 use super::{Model, Planned};
 use punctual_base::ids::ExecutionId;
 use punctual_model::execution::{CancelRequest, Cause, ExecutionState, FinalReason};
@@ -101,7 +102,7 @@ impl Model {
         planned.forget(id);
         let nominal_at = row.occurrence.as_ref().and_then(|o| o.nominal_at);
         let by_rule = [Cause::Due, Cause::CatchUp].contains(&row.cause);
-        let is_new = row.attempts.is_empty() && !(row.is_host_run() && row.started_at.is_some());
+        let is_new = row.attempts.is_empty() && !is_on_hosts(&row);
         if let Some(at) = nominal_at.filter(|_| by_rule && is_new) {
             let running = planned.running().first().cloned();
             let record = SkipRecord {

@@ -1,6 +1,7 @@
 //! Dead letters that run again, and times that are moved.
 
 use super::executions::{Name, New};
+use super::hosts::is_on_hosts;
 use super::{Answer, Model, Record, demand, timer};
 use punctual_base::ids::{ExecutionId, QueueId, TenantNo};
 use punctual_model::chain::ChainRun;
@@ -153,15 +154,10 @@ impl Model {
             return Err(Refusal::Overlap { blocker });
         }
         let wanted = command.due_at.unwrap_or(self.now);
-        let is_on_hosts = row.is_host_run() && row.started_at.is_some();
-        let state = if is_on_hosts {
-            ExecutionState::Leased
-        } else {
-            state
-        };
+        let is_running = state == ExecutionState::Leased || is_on_hosts(&row);
         let stays = match state {
-            ExecutionState::Leased if command.due_at.is_some() => return Err(Refusal::Leased),
-            ExecutionState::Leased => true,
+            _ if is_running && command.due_at.is_some() => return Err(Refusal::Leased),
+            _ if is_running => true,
             ExecutionState::Ready => wanted <= self.now,
             _ => command.due_at == Some(row.next_attempt_at.unwrap_or(row.due_at)),
         };
@@ -193,9 +189,9 @@ impl Model {
                 .and_then(|at| Some(at.plus(row.template.timeouts.total?)));
             row.due_key = Some(timer(self.now, end.map_or(wanted, |end| end.min(wanted))));
         }
-        let is_waiting = row.state != ExecutionState::Ready;
+        let frees = frees && row.state != ExecutionState::Ready;
         self.open.get_mut(&name).expect("open").row = row;
-        if let Some(key) = key.filter(|_| frees && is_waiting) {
+        if let Some(key) = key.filter(|_| frees) {
             self.fill_slot(tenant, &key, 1);
         }
         let verb = match command.due_at {

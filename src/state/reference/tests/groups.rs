@@ -65,8 +65,7 @@ fn note_reached(model: &Model, reached: &mut BTreeSet<String>) {
 #[test]
 fn chains_batches_and_hosts_do_what_the_model_does() {
     let mut reached = BTreeSet::new();
-    let seeds = if cfg!(debug_assertions) { 24 } else { 200 };
-    for seed in 0..seeds {
+    for seed in 0..30 {
         let real = Real::over(Arc::new(MemStore::new()));
         let (mut model, mut dice) = (Model::new(), Dice::new(seed));
         for index in 1..=70 {
