@@ -44,7 +44,7 @@ func congest(t *testing.T, onBatch transport) *congested {
 func (c *congested) waiting() int {
 	c.batcher.mu.Lock()
 	defer c.batcher.mu.Unlock()
-	return c.batcher.queues["/v1/tenants/default/executions"].waiting.Len()
+	return c.batcher.queues["/v1/tenants/default/executions?"].waiting.Len()
 }
 
 func (c *congested) together(t *testing.T, count int, submit func(i int)) {

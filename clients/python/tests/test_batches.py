@@ -139,3 +139,10 @@ def test_a_job_gets_the_results_of_the_jobs_that_it_ran_after(app, working):
         parent = first.enqueue()
         child = second.options(after=[parent]).enqueue()
         assert (parent.result(PATIENCE), child.result(PATIENCE)) == (7, [7])
+
+
+def test_the_client_keeps_nothing_for_a_batch_after_its_submissions(app):
+    work = app.task(name="work")(lambda: None)
+    with app.create_batch() as batch:
+        work.options(batch=batch).enqueue()
+    assert len(app.client._queues) == 0

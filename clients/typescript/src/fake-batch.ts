@@ -45,11 +45,12 @@ export class FakeBatch {
   view(): Batch {
     const count = (...states: string[]): number => this.members.filter((job) => states.includes(job.state)).length;
     const [total, open, succeeded] = [this.members.length, count("ready", "leased"), count("succeeded")];
+    const [failed, cancelled] = [count("dead_lettered"), count("cancelled")];
     const whenSealed = open > 0 ? "running" : succeeded === total ? "succeeded" : "failed";
     const state = this.#intake === "sealed" ? whenSealed : this.#intake;
     return {
       ...{ batch_id: this.id, state, description: this.#body.description ?? "", labels: this.#body.labels ?? {} },
-      counts: { total, open, succeeded, failed: count("dead_lettered"), cancelled: count("cancelled"), pending: 0, missed: 0 },
+      counts: { total, open, succeeded, failed, cancelled, pending: 0, missed: 0 },
       ended_at: state === "open" || state === "running" ? null : new Date().toISOString(),
     } as Batch;
   }
