@@ -309,7 +309,7 @@ fn a_batch_grows_from_inside_and_runs_its_follow_up() {
         punctual batch get $batch --watch
         until grep '^publish' ran; do sleep 0.1; done"
     ));
-    assert!(said.contains("4 of 4 finished (4 succeeded)"), "{said}");
+    assert!(said.contains("4 of 4 finished: 4 succeeded"), "{said}");
     assert!(said.contains(r#""state":"succeeded""#), "{said}");
 }
 

@@ -144,7 +144,7 @@ pub(super) async fn run(verb: Verb, client: &Client, output: &Output) -> Result<
                 return show::watch(answer, client, output).await;
             }
             output.answer(&answer, |it| {
-                output.line(&format!("sealed {batch}: {}", show::progress(&it.counts)));
+                output.line(&format!("sealed {batch}; {}", show::progress(&it.counts)));
             });
         }
         Verb::Get(Watched { batch, watch }) => {

@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::output::Output;
 use punctual_base::terminal::{self, Colours};
 use punctual_client::{Client, ExecutionFilter, ListFilter, LogQuery};
-use punctual_wire::{ExecutionState, LogEntry};
+use punctual_wire::{ExecutionState, LogEntry, ScheduleAdded};
 
 /// How long one request waits for output.
 const POLL: Duration = Duration::from_secs(20);
@@ -94,10 +94,13 @@ pub(super) async fn of_schedule(
         .await?;
     }
     if id.is_none() {
-        let status = client.get_schedule(name).await?.value.status;
-        id = status
-            .and_then(|status| status.last)
-            .map(|last| last.execution_id);
+        let schedule = client.get_schedule(name).await?;
+        let is_on_every_host = schedule.added::<ScheduleAdded>().each.is_some();
+        let last = schedule.value.status.and_then(|status| status.last);
+        id = last.map(|last| last.execution_id);
+        if let Some(run) = id.as_ref().filter(|_| is_on_every_host) {
+            output.note(&format!("each host has its own execution and log; to list them: punctual batch members {run}"));
+        }
     }
     let Some(id) = id else {
         let text = format!(

@@ -220,6 +220,8 @@ async fn next(schedule: &str, count: u32, client: &Client, output: &Output) -> R
         output.table(&["NOMINAL", "DUE", "LOCAL"], &rows);
         if next.exhausted {
             output.note("the rule has no further runs");
+        } else if rows.is_empty() && next.warnings.is_empty() {
+            output.note(&format!("the schedule has no upcoming times of its own; see `punctual schedule explain {schedule}`"));
         }
         for warning in &next.warnings {
             output.note(&format!("warning: {}", warning.detail));

@@ -13,7 +13,7 @@ use crate::exit::Code;
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::progress::Progress;
-use punctual_client::Client;
+use punctual_client::{Client, Error};
 use punctual_wire::{Json, KeyedResult};
 
 const REQUEST_ITEMS: usize = 1_000;
@@ -78,6 +78,9 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
             )?
         }
     };
+    if items.is_empty() {
+        output.note("warning: the file has no lines, so there is nothing to add");
+    }
     let added_by = add.added_by.as_deref().filter(|id| !id.is_empty());
     let (mut tally, mut progress) = (Tally::default(), Progress::new(output));
     let mut sent = 0;
@@ -93,7 +96,7 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
                         "stopped at the request that starts with line {line}"
                     ));
                 }
-                return Err(error.into());
+                return Err(with_lines(error, rest).into());
             }
         };
         for ((line, _), result) in rest.iter().zip(results) {
@@ -109,6 +112,27 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
         true => Code::Ok,
         false => Code::Failed,
     })
+}
+
+/// Replaces positions in the request, which starts with the first of `items`, by line numbers.
+fn with_lines(mut error: Error, items: &[Item]) -> Error {
+    let locate = |pointer: &str| {
+        let (index, field) = pointer.strip_prefix("/items/")?.split_once('/')?;
+        Some(match items.get(index.parse::<usize>().ok()?)?.0 {
+            Some(line) => format!("line {line}, /{field}"),
+            None => format!("/{field}"),
+        })
+    };
+    if let Error::Problem(problem) = &mut error {
+        let problem = &mut **problem;
+        for place in &mut problem.errors {
+            if let Some(located) = locate(&place.pointer) {
+                problem.detail = problem.detail.replace(&place.pointer, &located);
+                place.pointer = located;
+            }
+        }
+    }
+    error
 }
 
 fn to_json(job: &Body) -> Result<Json, Failure> {

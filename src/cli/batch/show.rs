@@ -14,7 +14,7 @@ const fn finished(counts: &BatchCounts) -> u64 {
     counts.total.saturating_sub(counts.open + counts.pending)
 }
 
-/// Such as "7 of 10 finished (6 succeeded, 1 failed)".
+/// Such as "7 of 10 finished: 6 succeeded, 1 failed".
 pub(super) fn progress(counts: &BatchCounts) -> String {
     let outcomes = [
         (counts.succeeded, "succeeded"),
@@ -27,7 +27,7 @@ pub(super) fn progress(counts: &BatchCounts) -> String {
     let text = format!("{} of {} finished", finished(counts), counts.total);
     match outcomes.is_empty() {
         true => text,
-        false => format!("{text} ({})", outcomes.join(", ")),
+        false => format!("{text}: {}", outcomes.join(", ")),
     }
 }
 

@@ -127,7 +127,7 @@ pub(super) async fn show(args: Show, client: &Client, output: &Output) -> Result
 fn row(it: &ChainedSchedule) -> Vec<String> {
     let is_unusual = it.schedule_state != "active";
     let details = [
-        it.reason.clone(),
+        it.reason.clone().filter(|reason| reason != "completed"),
         (!it.blocked_by.is_empty()).then(|| format!("blocked by {}", it.blocked_by.join(", "))),
         is_unusual.then(|| format!("the schedule is {}", it.schedule_state)),
     ];

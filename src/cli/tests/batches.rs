@@ -85,6 +85,15 @@ fn rejected_and_malformed_lines_are_named() {
 }
 
 #[test]
+fn an_error_for_a_whole_request_names_the_line() {
+    let problem = json!({"status": 422, "code": "invalid_request", "detail": "/items/1/prio: unknown",
+        "errors": [{"pointer": "/items/1/prio", "code": "unknown_field", "detail": "unknown"}]});
+    let server = serve(&[(422, &problem.to_string())]);
+    let (_, _, err) = add(&server.url, "--lines", "{}\n\n{\"prio\":1}");
+    assert!(err.starts_with("error: line 3, /prio: unknown"), "{err}");
+}
+
+#[test]
 fn watching_a_batch_ends_with_it_and_exits_by_its_outcome() {
     let running =
         r#"{"batch_id":"b1","state":"running","counts":{"total":3,"open":2,"succeeded":1}}"#;
@@ -93,7 +102,7 @@ fn watching_a_batch_ends_with_it_and_exits_by_its_outcome() {
         let server = serve(&[(200, running), (200, &ended.to_string())]);
         let (code, out, err) = punctual(&server.url, &["batch", "get", "b1", "--watch"]);
         assert_eq!(code, expected, "{err}");
-        assert!(err.contains("1 of 3 finished (1 succeeded)"), "{err}");
+        assert!(err.contains("1 of 3 finished: 1 succeeded"), "{err}");
         assert!(out.contains(state), "{out}");
     }
 }
