@@ -117,7 +117,7 @@ impl Sight<'_> {
             .map(|why| format!(" ({why})"))
             .unwrap_or_default();
         let detail = format!(
-            "{left} of {total} hosts have not finished{cause}; list them with `punctual batch get {}`",
+            "{left} of {total} hosts have not finished{cause}; list them with `punctual batch members {}`",
             run.id
         );
         Ok(wire::ExplainedGate {
