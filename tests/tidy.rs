@@ -23,7 +23,10 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("src/base/record", &["src/base/fault"]),
     ("src/base/framing", &["src/base/fault"]),
     ("src/base/vocabulary", &["src/base/width"]),
-    ("src/base/rule", &["src/base/time", "src/base/vocabulary"]),
+    (
+        "src/base/rule",
+        &["src/base/ids", "src/base/time", "src/base/vocabulary"],
+    ),
 ];
 
 /// The rule is that a file has one job. A file longer than this has probably gained a second one.
