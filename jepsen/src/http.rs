@@ -58,6 +58,7 @@ pub struct Api {
     client: Client,
     urls: Vec<String>,
     patience: Duration,
+    sends_token: bool,
 }
 
 impl Api {
@@ -78,6 +79,7 @@ impl Api {
             client,
             urls,
             patience: Duration::from_secs(70),
+            sends_token: true,
         })
     }
 
@@ -85,6 +87,13 @@ impl Api {
     #[must_use]
     pub fn with_patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
+        self
+    }
+
+    /// The same without a token, for a node in development mode, which rejects one.
+    #[must_use]
+    pub fn anonymous(mut self) -> Self {
+        self.sends_token = false;
         self
     }
 
@@ -122,7 +131,9 @@ impl Api {
             .client
             .request(method, format!("{base}{path}"))
             .timeout(self.patience);
-        request = request.bearer_auth(TOKEN);
+        if self.sends_token {
+            request = request.bearer_auth(TOKEN);
+        }
         for (name, value) in headers {
             request = request.header(*name, *value);
         }

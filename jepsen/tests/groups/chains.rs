@@ -13,7 +13,7 @@ use jepsen::wait::{self, WIDE};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{claim, kill_leader, list, post, post_once, report, text};
+use super::{claim, list, post, post_once, report, text};
 
 const DAYS: u64 = 31;
 const DAY_SECONDS: u64 = 86_400;
@@ -42,8 +42,7 @@ struct Diamond {
 
 impl Diamond {
     /// Creates the schedules. The first nominal time is a day from now, less the seconds of this minute.
-    async fn create(cluster: &Cluster) -> Self {
-        let api = cluster.api().expect("a client");
+    async fn create(api: Api) -> Self {
         // The response shows the cluster's time, from which the real rule is made.
         let now = put_schedule(&api, "top", &json!({"rule": {"every": "1d"}})).await;
         let now = now.expect("a schedule")["status"]["created_at"].clone();
@@ -168,15 +167,20 @@ impl Diamond {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_diamond_runs_once_a_day_for_a_month_on_the_manual_clock() {
-    let settings = "dev = true\nclock = \"manual\"\n";
-    let mut cluster = Cluster::start(1, settings).await.expect("a node");
-    let mut diamond = Diamond::create(&cluster).await;
+    let restart = |cluster: &mut Cluster| {
+        cluster.kill(0);
+        let flags = ["--dev", "--clock", "manual"];
+        cluster.spawn_with(0, &flags).expect("a process");
+    };
+    let mut cluster = Cluster::start(1, "").await.expect("a node");
+    restart(&mut cluster);
+    let mut diamond = Diamond::create(cluster.api().expect("a client").anonymous()).await;
     for day in 1..=DAYS {
         post(&diamond.api, "/v1/dev/clock:advance", &json!({"by": "1d"})).await;
         if day % 4 == 2 {
             let schedule = if day % 8 == 2 { "top" } else { "right" };
             diamond.work_until(day, schedule).await;
-            kill_leader(&mut cluster).await;
+            restart(&mut cluster);
         }
         diamond.finish(day).await;
     }
@@ -209,7 +213,7 @@ async fn a_diamond_runs_once_a_day_for_a_month_while_leaders_are_killed() {
     let ahead = File::create(cluster.dir().join("ahead")).expect("a file");
     (0..3).for_each(|node| restart(&mut cluster, node));
     cluster.ready(WIDE).await.expect("a leader");
-    let mut diamond = Diamond::create(&cluster).await;
+    let mut diamond = Diamond::create(cluster.api().expect("a client")).await;
     // Several days at a time, so that several runs of the diamond are under way when the leader dies.
     for day in (1..=DAYS).step_by(5) {
         ahead.set_len(day * DAY_SECONDS).expect("a later time");
