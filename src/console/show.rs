@@ -144,7 +144,7 @@ impl Mark {
             ExecutionState::Succeeded => ("ok", '✓'),
             ExecutionState::Cancelled => ("off", '⊘'),
             ExecutionState::DeadLettered => ("bad filled", '✕'),
-            ExecutionState::Expired => ("bad", '⧖'),
+            ExecutionState::Expired => ("bad", '!'),
         };
         match state {
             ExecutionState::Leased => Self::new(class, mark, "running"),

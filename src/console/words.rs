@@ -69,11 +69,11 @@ pub(crate) fn after(parents: &[String], run_if: Option<RunIf>) -> String {
         Some(RunIf::Ended) => (" and ", "end"),
     };
     let is_singular = parents.len() == 1 || run_if == Some(RunIf::Failed);
-    format!(
-        "after {} {verb}{}",
-        parents.join(joint),
-        if is_singular { "s" } else { "" }
-    )
+    let names = match parents {
+        [others @ .., last] if !others.is_empty() => format!("{}{joint}{last}", others.join(", ")),
+        _ => parents.concat(),
+    };
+    format!("after {names} {verb}{}", if is_singular { "s" } else { "" })
 }
 
 /// The title of a bulk operation's action.

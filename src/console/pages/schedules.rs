@@ -347,7 +347,7 @@ fn settings(schedule: &Schedule, added: &ScheduleAdded) -> Vec<(&'static str, St
     let text = |json: Json| serde_json::from_str(json.text()).unwrap_or_else(|_| brief(&json));
     let shown = |name, value: Result<Json, serde_json::Error>| Some((name, text(value.ok()?)));
     let rows = [
-        shown("rule", Json::from_value(&schedule.rule)),
+        shown("rule", Json::from_value(&schedule.rule)).filter(|_| added.after_schedules.is_none()),
         added
             .after_schedules
             .as_ref()
@@ -396,7 +396,7 @@ fn settings(schedule: &Schedule, added: &ScheduleAdded) -> Vec<(&'static str, St
         .collect()
 }
 
-/// `{"a":1,"b":null}` as `a 1`.
+/// `{"a":1,"b":null}` as `a: 1`, with a line for each field.
 fn brief(json: &Json) -> String {
     let members: std::collections::BTreeMap<String, Json> = match serde_json::from_str(json.text())
     {
@@ -409,12 +409,12 @@ fn brief(json: &Json) -> String {
         .filter(|(_, value)| !["null", "[]", "{}"].contains(&value.text()));
     let shown = set.map(|(name, value)| {
         format!(
-            "{} {}",
+            "{}: {}",
             name.replace('_', " "),
             value.text().trim_matches('"')
         )
     });
-    shown.collect::<Vec<_>>().join(", ")
+    shown.collect::<Vec<_>>().join("\n")
 }
 
 /// The fields of a generation's schedule that [`Generation`] lacks.
