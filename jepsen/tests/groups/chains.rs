@@ -11,9 +11,10 @@ use jepsen::http::Api;
 use jepsen::observe::{EXECUTIONS, SCHEDULES, put_schedule, stop_and_verify};
 use jepsen::wait::{self, WIDE};
 use jiff::Timestamp;
+use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{claim, list, post, post_once, report, text};
+use super::{claim, list, post, post_once, report, send, text};
 
 const DAYS: u64 = 31;
 const DAY_SECONDS: u64 = 86_400;
@@ -43,6 +44,9 @@ struct Diamond {
 impl Diamond {
     /// Creates the schedules. The first nominal time is a day from now, less the seconds of this minute.
     async fn create(api: Api) -> Self {
+        // By default, the ledger forgets a success after three days.
+        let queue = json!({"retention": {"succeeded": "90d"}});
+        send(&api, Method::PUT, "/v1/queues/default", Some(&queue), &[]).await;
         // The response shows the cluster's time, from which the real rule is made.
         let now = put_schedule(&api, "top", &json!({"rule": {"every": "1d"}})).await;
         let now = now.expect("a schedule")["status"]["created_at"].clone();
