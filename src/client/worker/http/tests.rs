@@ -293,7 +293,7 @@ const REFUSED: &[(&str, &str, &str, bool, &str)] = &[
     ),
     (
         "default",
-        r#"{"http": {"url": "http://169.254.169.254/"}}"#,
+        r#"{"http": {"url": "http://0.0.0.0:9/"}}"#,
         "Forbidden",
         false,
         "never",
