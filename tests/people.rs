@@ -294,7 +294,7 @@ echo "$PUNCTUAL_KIND on [$PUNCTUAL_HOST] after [$PUNCTUAL_PARENTS] of [$PUNCTUAL
 [ "$PUNCTUAL_KIND" != split ] || punctual batch add "$PUNCTUAL_BATCH_ID" --kind part --token-file token
 echo "output of $PUNCTUAL_KIND"
 END
-punctual worker --queue default -- sh -e job >worker.log 2>&1 &
+punctual worker --queue default --label "host=$(uname -n)" -- sh -e job >worker.log 2>&1 &
 trap "kill $!; wait" EXIT
 "#;
 

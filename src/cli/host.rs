@@ -14,7 +14,7 @@ use punctual_wire::Host;
 /// Verbs of `host`.
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// List the known hosts. A host is a value of the worker label `host`, which `punctual worker` sets to its machine's name.
+    /// List the known hosts. A host becomes known when a worker connects with the label `host`.
     List(PageArgs),
     /// Forget a host that is gone, so that later runs do not report it as missed. Stop its workers first, or it comes back.
     Retire {

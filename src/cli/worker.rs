@@ -50,8 +50,8 @@ pub(super) struct Run {
     /// Take only jobs of this kind (default: all kinds). Repeatable.
     #[arg(long = "kind", value_name = "KIND")]
     kinds: Vec<String>,
-    /// Worker label, matched against a job's --requires and --prefers. Repeatable. The label `host` defaults to this
-    /// machine's name; `--label host=` keeps the worker out of schedules with --each host.
+    /// Worker label, matched against a job's --requires and --prefers. Repeatable. To take part in schedules with
+    /// --each host, pass `--label host=$(hostname)`.
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = pair)]
     labels: Vec<(String, String)>,
     /// Worker id, which must be unique for each process start (default: host name, process id and a random suffix).
@@ -223,13 +223,6 @@ pub(super) async fn run(
             .announced()
             .map_err(|why| Failure::usage(format!("--users: {why}")))?;
         settings.labels.entry(USER_LABEL.into()).or_insert(users);
-    }
-    let has_room = settings.labels.len() < punctual_wire::limits::LABELS.longest();
-    if let Some(name) = worker::host_name().filter(|_| has_room) {
-        settings
-            .labels
-            .entry(worker::HOST_LABEL.into())
-            .or_insert(name);
     }
     // It outlives this call in the handler, so it has an output of its own.
     let watch = Watch {
