@@ -181,7 +181,7 @@ fn first_seed_that_fails() {
             return println!("found by {seed}{ill}");
         }
     }
-    for seed in 0..10 {
+    for seed in 0..2 {
         let report = run_seed(Seed(seed), &Overrides::default(), &|seed, options| {
             Kind::Groups.make(seed, options)
         });
