@@ -268,7 +268,9 @@ impl Look<'_> {
         let job = schedule.or_else(|| group.kind.as_ref().map(ToString::to_string));
         let mut text = format!("{} failed", job.as_deref().unwrap_or("A job"));
         if self.rights.sees_payloads() {
-            let error = latest.and_then(|it| it.attempts.last()?.error.parse().ok());
+            // A run on every host has no attempts. The message is in its result.
+            let error = latest.map(|it| it.attempts.last().map_or(&it.result, |last| &last.error));
+            let error = error.and_then(|error| error.parse().ok());
             let message = error.and_then(|error: wire::WorkerError| error.message);
             let message = message.as_deref().unwrap_or(&group.message);
             let line = message.trim_start().lines().next().unwrap_or_default();

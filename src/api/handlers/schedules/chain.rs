@@ -12,8 +12,9 @@ use crate::reads::{execution_rows, schedule_rows};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::{ExecutionId, ScheduleId, TenantNo};
-use punctual_model::chain::ChainRun;
+use punctual_model::chain::{ChainRun, Join, ParentReason, ParentState};
 use punctual_model::command::outcome::Refusal;
+use punctual_model::execution::ExecutionState;
 use punctual_model::schedule::{Schedule, ScheduleStatus};
 use punctual_state::reader::Found;
 use punctual_state::reader::lists::Listing;
@@ -207,7 +208,9 @@ impl Walk<'_> {
             return Ok(());
         }
         let Some(at) = run.nominal_at() else {
-            node.state = join.map(|_| "skipped".to_owned());
+            if let Some(join) = &join {
+                fill_manual_skip(node, join);
+            }
             return Ok(());
         };
         if let Some(row) = Listing::of(&self.api.replica).ledger_at(self.tenant, id, at)? {
@@ -222,6 +225,21 @@ impl Walk<'_> {
             node.blocked_by.extend(added.parent);
         }
         Ok(())
+    }
+}
+
+/// A skipped manual run has no record in the ledger, so its cause is read from its parents' states.
+fn fill_manual_skip(node: &mut wire::ChainedSchedule, join: &Join) {
+    node.state = Some("skipped".to_owned());
+    for (parent, state) in &join.parents {
+        let reason = match state {
+            ParentState::Blocked => ParentReason::Skipped,
+            ParentState::Ended(_, end) if *end != ExecutionState::Succeeded => ParentReason::Failed,
+            _ => continue,
+        };
+        node.reason
+            .get_or_insert_with(|| reason.as_str().to_owned());
+        node.blocked_by.push(parent.to_string());
     }
 }
 

@@ -97,3 +97,21 @@ async fn an_absent_host_is_missed_and_then_retried_alone() {
 
     site.0.cluster.check();
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_overview_names_a_failed_host_and_the_chain_names_its_run() {
+    let site = with_three_hosts(3332).await;
+    let schedule =
+        json!({"rule": {"cron": "0 0 1 1 *"}, "each": "host", "requires": {"role": "db"}});
+    site.put("vacuum", schedule).await;
+    site.put("report", json!({"after_schedules": ["vacuum"]}))
+        .await;
+    site.post("schedules/vacuum:trigger", json!({})).await;
+    let leases = site.claim(json!({"host": "db-1", "role": "db"})).await;
+    site.fail(&leases[0]).await;
+    let overview = site.0.good("GET /v1/overview", &Value::Null).await;
+    assert!(overview.to_string().contains("failed: db-1"), "{overview}");
+    let report = &site.get("schedules/report/chain").await["schedules"][1];
+    assert_eq!(report["reason"], "parent_failed");
+    assert_eq!(report["blocked_by"], json!(["vacuum"]));
+}
