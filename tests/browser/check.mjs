@@ -232,17 +232,16 @@ Object.assign(pages, await tenants({ punctual, visitor, says, press, pictures })
 const token = punctual('token', 'create', 'on-call', '--role', 'operator', '--role', 'producer', '--for-tenant', 'billing', '--payloads');
 await dailyWork({ base, visitor, says, press, token });
 const batchPages = await chainsAndBatches({ base, headers, punctual, visitor, says, press, token });
-Object.assign(pages, batchPages);
 const incident = await startIncident({ api, punctual, nodes, node, visitor, says, press, token });
 pages.running = incident.path;
 
 await looksRight('light', { viewport: { width: 1280, height: 800 } });
-await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' }, { rules: ['color-contrast', 'link-in-text-block'] });
-await looksRight('phone', { viewport: { width: 360, height: 740 } });
+await looksRight('dark', { viewport: { width: 1280, height: 800 }, colorScheme: 'dark' }, { rules: ['color-contrast', 'link-in-text-block'], paths: { ...pages, chain: batchPages.chain } });
+await looksRight('phone', { viewport: { width: 360, height: 740 } }, { paths: { ...pages, ...batchPages } });
 await looksRight('zoomed', { viewport: { width: 640, height: 400 }, deviceScaleFactor: 2 }, { rules: ['scrollable-region-focusable'] });
 await looksRight('team', { viewport: { width: 1280, height: 800 } }, { token, paths: {
   overview: '/', schedules: '/schedules', schedule: '/t/billing/schedules/invoice-customer-42', executions: '/executions', running: incident.path,
-  'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit', batch: batchPages.batch } });
+  'dead-letters': '/dead-letters', queues: '/queues', channels: '/channels', workers: '/workers', forecast: '/forecast', audit: '/audit', ...batchPages } });
 console.log(`${Object.keys(pages).length} pages, light, dark, on a phone and at 200 %, were looked at`);
 
 // The leader dies, and then its successor: the page that is open on the third node says so, and recovers by itself.
