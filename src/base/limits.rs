@@ -123,7 +123,7 @@ bounds! {
     BACKUPS_AT_ONCE: 0 ..= 2 "items", "Backups that a node sends at a time.";
     FORECAST_MINUTES: 1 ..= 1_440 "items", "Minutes that a forecast of upcoming runs covers.";
     FORECAST_SAMPLE: 1 ..= 10_000 "items", "Approximate number of schedules that a forecast computes; above this, it uses a sample.";
-    FORECAST_NAMES: 1 ..= 1_000_000 "items", "Approximate number of schedules from which a forecast draws its sample.";
+    FORECAST_NAMES: 1 ..= 1_000_000 "items", "Approximate number of schedule names that a forecast reads to choose its sample.";
     FORECAST_LISTED: 0 ..= 100 "items", "Schedules that a forecast lists by name.";
     EVERY_MS: 1_000 ..= 315_360_000_000 "ms", "`rule.every`.";
     CRON_CHARACTERS: 1 ..= 1_000 "characters", "A cron expression.";
@@ -148,7 +148,7 @@ bounds! {
     PREFERS_WAIT_MS: 1 ..= 86_400_000 "ms", "`prefers.wait`.";
     WEIGHT: 1 ..= 10_000 "items", "Weight of a tenant, which sets its share of a queue's workers.";
     WEIGHTS: 0 ..= 1_000 "items", "Entries in a queue's tenant weights, and in its list of allowed tenants.";
-    LIMIT_VALUE: 0 ..= 9_007_199_254_740_991 "items", "Value of any limit or quota that you can set.";
+    LIMIT_VALUE: 0 ..= 9_007_199_254_740_991 "items", "Largest number that you can enter for a limit or quota.";
     RATE_COUNT: 1 ..= 1_000_000 "items", "`count` and `burst` of a rate limit.";
     RATE_PER_MS: 1 ..= 86_400_000 "ms", "Period of a rate limit.";
     RETENTION_MS: 3_600_000 ..= 34_560_000_000 "ms", "Retention of final executions, and of the change feed.";
@@ -160,12 +160,12 @@ bounds! {
     TENANTS_MAX: 0 ..= 10_000 "items", "Tenants of the cluster.";
     QUEUES_MAX: 0 ..= 10_000 "items", "Queues of the cluster.";
     WORKERS: 0 ..= 50_000 "items", "Size of the list of workers. A worker with many queues, kinds or labels takes one extra entry per KiB of these. When the list is full, the tenant with the most workers loses its oldest entry.";
-    TENANT_SHARE: 0 ..= 90 "percent", "One tenant may use this share of the capacity that other tenants leave free. The share applies to queues, derived tokens, concurrency keys, throttles, circuit breakers, channels, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
+    TENANT_SHARE: 0 ..= 90 "percent", "Share of the free capacity that one tenant may use. The share applies to queues, derived tokens, concurrency keys, throttles, circuit breakers, channels, connections, requests in progress, waiting requests, feed consumers and the slots of a worker for HTTP jobs.";
     TENANT_THREADS: 1 ..= 4 "items", "How many expensive requests of one tenant or token a node processes at once. These include previews, schedule writes, lists, forecasts, plans and large bodies.";
     TENANT_DRY_RUNS: 1 ..= 8 "items", "Dry runs of one tenant or token that a node runs at a time.";
     TENANT_BUFFER_BYTES: 0 ..= 134_217_728 "bytes", "Memory of a node for the large request bodies and list pages of one tenant.";
     TENANT_WRITES: 1 ..= 8_192 "items", "Pending writes of one tenant. A request counts as its number of items or its size in KiB, whichever is larger. Workers' reports have a separate limit of the same size.";
-    TENANT_WAIT_MS: 0 ..= 5_000 "ms", "How long a request waits at `tenant_threads`, `tenant_dry_runs`, `tenant_buffer_bytes` or `tenant_writes` before it gets 429.";
+    TENANT_WAIT_MS: 0 ..= 5_000 "ms", "How long a request waits when its tenant has reached `tenant_threads`, `tenant_dry_runs`, `tenant_buffer_bytes` or `tenant_writes` before it gets 429.";
     REQUEST_COMPUTING_MS: 0 ..= 10_000 "ms", "Time that one request may spend evaluating rules. After it, a batch or plan rejects further rules that use `rrule` or `calendars`, and a forecast stops sampling.";
     PAUSED_KINDS_MAX: 0 ..= 1_000 "items", "Job kinds that can be paused at the same time.";
     TOKENS_MAX: 0 ..= 10_000 "items", "Tokens of the cluster.";
@@ -182,9 +182,9 @@ bounds! {
     MANIFESTS: 0 ..= 20_000 "items", "Manifests in one plan. The same limit applies to its changes.";
     SPEC_BYTES: 0 ..= 65_536 "bytes", "`spec` of a manifest, as JSON text.";
     PLAN_BYTES: 0 ..= 33_554_432 "bytes", "Total size of one plan's changes, including the definitions before and after.";
-    CHILD_PLAN_CHANGES: 0 ..= 1_000 "items", "Changes in one child plan. A larger plan is split into child plans.";
+    CHILD_PLAN_CHANGES: 0 ..= 1_000 "items", "Number of changes above which a plan is stored in several parts.";
     PLANS: 0 ..= 500 "items", "Plans that are kept; the oldest is removed first.";
-    PLAN_LIFE_MS: 60_000 ..= 604_800_000 "ms", "How long an approval stays valid, or a policy's time window for changes lasts. Every plan expires after this limit's maximum.";
+    PLAN_LIFE_MS: 60_000 ..= 604_800_000 "ms", "Duration of an approval, or of a policy's time window for changes. The maximum is also how long a plan stays valid.";
     PRUNE_HOLD_MS: 60_000 ..= 2_592_000_000 "ms", "How long a plan waits before it deletes a resource whose manifest was removed.";
     RESOURCES: 0 ..= 100_000 "items", "Managed resources of the cluster.";
     RESOURCE_VERSIONS: 0 ..= 20 "items", "Versions that are kept of a managed resource.";
@@ -212,10 +212,10 @@ bounds! {
     STEP_ATTEMPTS: 0 ..= 25 "items", "Requests sent to a provider for one step of a change, including retries.";
     FLAPS: 0 ..= 3 "items", "Automatic drift repairs of one resource per hour. After that, the resource is quarantined and no longer repaired.";
     OPERATION_RATE: 1 ..= 10_000 "items", "Items that a bulk operation processes per second.";
-    DEAD_LETTERS_KEPT: 1 ..= 100_000 "items", "Range of a queue's limit on dead letters per tenant.";
+    DEAD_LETTERS_KEPT: 1 ..= 100_000 "items", "Number of dead letters that a queue keeps for each tenant, if you set a limit.";
     LOG_BYTES: 0 ..= 67_108_864 "bytes", "Log output that a queue can be set to keep for each attempt.";
     LOG_PAGE_BYTES: 0 ..= 262_144 "bytes", "Approximate size of a page of a log.";
-    LOG_TENANT_RATE: 0 ..= 524_288 "bytes", "Log output that one tenant stores per second, averaged over four seconds; less if it shares `log_cluster_rate` with others.";
+    LOG_TENANT_RATE: 0 ..= 524_288 "bytes", "Log output that one tenant stores per second, averaged over four seconds. The rate is lower while several tenants together reach `log_cluster_rate`.";
     LOG_CLUSTER_RATE: 0 ..= 1_048_576 "bytes", "Log output that the cluster stores per second.";
     LOG_READERS: 0 ..= 256 "items", "Log streams, downloads and long polls that one node serves at a time.";
     RAMP_MS: 0 ..= 86_400_000 "ms", "Time in which an operation, a circuit breaker or resumed work ramps up to full speed.";
@@ -243,7 +243,7 @@ bounds! {
     BRAKE_FAILED: 0 ..= 99 "percent", "Failure rate above which a circuit breaker engages.";
     BRAKE_WINDOW: 1 ..= 64 "items", "Recent attempts that a circuit breaker evaluates.";
     PROBE_EVERY_MS: 1_000 ..= 3_600_000 "ms", "Time between the trial executions that an engaged circuit breaker lets through.";
-    SPARED: 0 ..= 100 "items", "Failures of one execution that do not count as attempts because a circuit breaker is engaged.";
+    SPARED: 0 ..= 100 "items", "While a circuit breaker is engaged, a failure uses up no attempt. This is how often that can happen to one execution.";
     CANARY: 0 ..= 1_000 "items", "Trial executions (canaries) that a bulk operation runs before the rest.";
     MAX_FAILED: 0 ..= 100 "percent", "Failure rate above which a bulk operation pauses itself.";
     BACKFILL_TIMES: 0 ..= 100_000 "items", "Scheduled times that one backfill covers.";

@@ -40,7 +40,7 @@ impl Compiled {
             return Ok(());
         }
         let why = format!(
-            "works only with a rule that has fixed times, at most {} a day: remove roll",
+            "works only with a rule that has fixed times of day, at most {} a day: remove the field `roll`",
             ROLL_TIMES.max
         );
         Err(RuleError::new("/roll", Code::CannotRoll, why))

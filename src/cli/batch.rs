@@ -115,7 +115,7 @@ pub(super) struct List {
     /// Filter by state: open (not sealed yet), running, succeeded, failed, cancelled or expired. Separate several with commas.
     #[arg(long)]
     state: Option<String>,
-    /// Only the runs of this schedule, which has --each host.
+    /// Only the batches that this schedule created with --each host.
     #[arg(long)]
     schedule: Option<String>,
     /// Filter by label.

@@ -251,7 +251,7 @@ where
         output.table(&["TENANT", "SCHEDULE", "BEFORE", "AFTER"], &rows);
     }
     output.line(&format!(
-        "schedules that would move within a year: {}",
+        "schedules whose run times would change within a year: {}",
         rows.len()
     ));
     Ok(())

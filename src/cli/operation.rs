@@ -158,7 +158,7 @@ pub(super) struct Care {
     /// Ramp up to --rate over this duration.
     #[arg(long, value_name = "DURATION")]
     ramp: Option<Span>,
-    /// Create this many executions first, and continue only after each has been attempted.
+    /// Create this many executions first, and continue only when all of them have had their first attempt.
     #[arg(long, value_name = "N")]
     canary: Option<u32>,
     /// Pause if more than this percentage of the new executions fail their first attempt.

@@ -104,7 +104,7 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         default: "7",
-        range: "1 to 10,000; 0 with backup.command",
+        range: "1 to 10,000; also 0 if backup.command is set",
         set: |c, v| count(v, 0, 10_000).map(|n| c.backup.keep = n),
         get: |c| plain(c.backup.keep),
         ..shared(

@@ -313,7 +313,7 @@ const TOP: &[Key] = &[
         ..key(
             "auto_join",
             &[
-                "Let an empty node become a voter of the running cluster that its [[peers]] name, without",
+                "Let an empty node become a voter of the running cluster that is listed in [[peers]], without",
                 "`punctual cluster add-member`.",
             ],
         )

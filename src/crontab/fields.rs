@@ -148,7 +148,7 @@ fn count(text: &str, dialect: Dialect) -> Result<usize, String> {
     let n = if seen == 6 { "six" } else { "seven" };
     Err(format!(
         "has {n} time fields, but cron reads five and would run {sixth:?} as the command. Write five fields, or pass \
-         --dialect seconds if the first field is the second (ofelia, go-crond, node-cron), or --dialect years if the last \
+         --dialect seconds if the first field holds seconds (ofelia, go-crond, node-cron), or --dialect years if the last \
          field is the year (supercronic)"
     ))
 }

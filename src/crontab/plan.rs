@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
                 "MAILTO sends nothing unless the worker has --mail-with; without mail, read a command's output with `punctual execution logs`",
             ),
             "SHELL" if !value.starts_with('/') || value.contains(BLANKS) => self.note(
-                "SHELL= is not just the path of a program, so cron cannot start any of the commands below it",
+                "SHELL= must be the path of a program without arguments; as it is, cron cannot start any of the commands below it",
             ),
             "TZ" => self.note(
                 "TZ= only sets the environment of the commands, as under cron; to change when they run, use --time-zone, or CRON_TZ= under cronie",
@@ -268,7 +268,7 @@ impl<'a> Reader<'a> {
         }
         if command.starts_with('@') {
             return Err(format!(
-                "{:?} comes where the command is expected; only the cron of macOS supports such words: remove it",
+                "{:?} comes where the command is expected; only the cron of macOS accepts it there: remove it",
                 split_word(&command).0
             ));
         }

@@ -229,7 +229,7 @@ fn setting(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Ob
         ),
         name @ ("ClientToken" | "ResponseMetadata") => draft.leave_out(
             member.lines(),
-            format!("{name}: describes the API request, not the schedule"),
+            format!("{name}: belongs to the AWS API request, and has no effect on the schedule"),
         ),
         _ => return Err(member.unknown()),
     }

@@ -111,7 +111,7 @@ fn metadata(node: &Node, draft: &mut Draft) -> Result<(), Objection> {
             | "selfLink" | "generateName") => {
                 draft.leave_out(
                     member.lines(),
-                    format!("{name}: applies to the CronJob itself, not to its Jobs"),
+                    format!("{name}: has no effect on the Jobs, because it applies to the CronJob itself"),
                 );
             }
             _ => draft.objections.push(member.unknown()),
@@ -139,7 +139,7 @@ fn policy(member: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obj
         "suspend" => entry.paused = member.json().as_bool().ok_or_else(|| member.objection("must be true or false"))?,
         name @ ("successfulJobsHistoryLimit" | "failedJobsHistoryLimit") => draft.leave_out(
             member.lines(),
-            format!("{name}: history is kept for the queue's retention period, not by count; ttlSecondsAfterFinished removes old Jobs"),
+            format!("{name}: Punctual keeps history for the queue's retention period, not by count; in Kubernetes, ttlSecondsAfterFinished removes old Jobs"),
         ),
         _ => return Err(member.unknown()),
     }
@@ -189,7 +189,7 @@ fn job(template: &Node, entry: &mut Entry, draft: &mut Draft) -> Result<(), Obje
     {
         Some(name) => {
             entry.notes.push(format!(
-                "with {name} the Job counts its own retries, so the schedule makes one attempt"
+                "because of {name}, Kubernetes retries the Job itself, so the schedule makes one attempt"
             ));
             json!({"max_attempts": 1})
         }

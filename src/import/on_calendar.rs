@@ -123,7 +123,7 @@ fn from_the_end(text: &str) -> Result<String, String> {
         Some(count @ 2..=28) => (1..=count).collect(),
         _ if text.contains(['/', ',']) => {
             return Err(format!(
-                "~{text} is a list or a step from the end of the month; write an OnCalendar= for each day"
+                "~{text} is not supported: only a single day can be counted from the end of the month; write an OnCalendar= for each day"
             ));
         }
         _ => values("day", text, (1, 28))?,

@@ -159,7 +159,7 @@ impl Timer<'_> {
                 self.draft.leave_out(
                     lines,
                     format!(
-                        "{key}= applies only to the timer unit, and does not affect the service"
+                        "{key}= is not imported, because it applies only to the timer unit and does not affect the service"
                     ),
                 );
             }
@@ -342,7 +342,7 @@ fn trigger(line: usize, key: &str, value: &str, zone: &str) -> Result<Value, Obj
     let rule = match key {
         "OnCalendar" => on_calendar::rule(value, zone),
         "OnUnitActiveSec" => Err("counts from the last start of the service; write OnCalendar=, or create a schedule with \"every\"".into()),
-        "OnUnitInactiveSec" => Err("counts from the last end of the service; write OnCalendar=, or create a schedule with \"after_end\"".into()),
+        "OnUnitInactiveSec" => Err("counts from when the service last finished; write OnCalendar=, or create a schedule with \"after_end\"".into()),
         _ => Err("counts from a boot or activation on one machine, which Punctual cannot observe; keep it in a separate systemd timer".into()),
     };
     rule.map_err(|why| (line, format!("{key}=: {why}")))

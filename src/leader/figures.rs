@@ -59,7 +59,7 @@ crate::metrics! {
             => "Alert on any increase: schedules with `each: host` do not run on the hosts over the limit. Retire hosts that no longer exist.";
         Removed: Counter "executions_removed_total" Count ["queue" "state"]
             "Finished executions deleted at the end of their retention."
-            => "A count with the label value `dead_lettered` means that dead letters were deleted. Replay them sooner, or extend the retention.";
+            => "If the series with `state=dead_lettered` grows, dead letters are being deleted. Replay them sooner, or extend the retention.";
         PruningBacklog: Gauge "history_pruning_backlog_seconds" Seconds []
             "How far the deletion of expired history is behind; 0 when pruning has caught up."
             => "If this delay is above 10 minutes and growing, executions finish faster than they are pruned, so the disk fills. Check disk and CPU load.";
@@ -77,7 +77,7 @@ crate::metrics! {
             "Leases that the leader proposed but did not grant, because the execution or its limits changed in the meantime.";
         LeaseLost: Counter "lease_lost_total" Count []
             "Reports and renewals for a lease that had already ended."
-            => "Each such report means that a job may run twice. If the count keeps rising, use longer leases or renew earlier.";
+            => "Each late report or renewal means that a job may run twice. If the count keeps rising, use longer leases or renew earlier.";
         Processed: Counter "executions_due_total" Count []
             "Executions that reached their due time, the end of a backoff, or a deadline.";
         Superseded: Counter "plans_superseded_total" Count []
@@ -85,7 +85,7 @@ crate::metrics! {
         Entries: Counter "leader_entries_total" Count []
             "Log entries that this node proposed and that were committed.";
         Commands: Counter "leader_commands_total" Count []
-            "Commands in the log entries that this node proposed.";
+            "State changes that this node proposed to the Raft log.";
         Offices: Counter "leader_offices_total" Count []
             "Times that this node became leader."
             => "More than a few leader changes per hour point to network problems or disk stalls.";
@@ -115,7 +115,7 @@ crate::metrics! {
             "Ready executions that the leader read from the store.";
         ClockBehind: Gauge "leader_clock_behind_seconds" Seconds []
             "How far the leader's wall clock is behind the latest timestamp in the Raft log."
-            => "Above 1 s, the clock was set back. The cluster's time then runs at half speed until the wall clock catches up.";
+            => "A value above 1 s means that the clock was set back. The cluster's time then runs at half speed until the wall clock catches up.";
         ClockOffset: Gauge "leader_clock_offset_seconds" Seconds []
             "Difference between the timestamps in the Raft log and the time of day. It is 0 unless a wrong clock was corrected.";
         ClockReplanning: Gauge "leader_clock_replanning" Count []

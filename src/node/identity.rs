@@ -90,7 +90,7 @@ pub(super) fn or_begin_anew(
         let is_empty = held.is_some_and(|held| held.vote.is_none() && held.last.is_none());
         if why == Refusal::Replaced && is_empty && Identity::give_up(&directory).is_ok() {
             let error = own_command().exec();
-            tracing::error!(%error, "cannot restart under a new id");
+            tracing::error!(%error, "this node needs a new Raft id to rejoin the cluster, but failed to restart with one");
         }
         stop(why, by);
     });
@@ -171,7 +171,7 @@ async fn enter_by_invitation(config: &ServeConfig, node: &TokioNode, draw: u64) 
                 config.node_id
             );
             let error = restart_as(config, id);
-            tracing::error!(%error, "cannot restart under a new id");
+            tracing::error!(%error, "this node needs a new Raft id to rejoin the cluster, but failed to restart with one");
         }
     }
 }

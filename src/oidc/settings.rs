@@ -128,7 +128,7 @@ impl MachineRule {
     fn check(&self) -> Result<(), String> {
         TokenId::new(&self.name).map_err(|why| format!("the name {why}"))?;
         if self.name == PERSON_PREFIX {
-            return Err("this name is reserved for people; choose another".into());
+            return Err("this name is reserved for users who sign in; choose another".into());
         }
         for url in [&self.issuer].into_iter().chain(&self.jwks_url) {
             secure_url(url)?;

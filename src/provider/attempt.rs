@@ -186,7 +186,7 @@ impl Attempts {
         if Instant::now() >= deadline {
             return sent(
                 SendOutcome::Throttled,
-                "the write was not sent, because the server authorised it only after send_deadline had passed",
+                "the write was not sent, because the server's response arrived after send_deadline",
             );
         }
         let in_time = timeout_at(deadline, self.provider.adapter.write(call, deadline)).await;

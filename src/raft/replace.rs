@@ -114,7 +114,7 @@ pub(super) async fn step<R: NodeRuntime>(
     if id == name {
         // This id may have voted before. The node draws a new one when a member recognises its name.
         return Ok(Progress::Waits(format!(
-            "waiting for a new Raft id, because voter {old} has node_id {name} too"
+            "the replacement is waiting: the new node must first get an internal id that differs from that of the old node {old} (node_id {name})"
         )));
     }
     if answers(shared, old, at).await && !planted("living_name_taken") {

@@ -187,7 +187,9 @@ impl Step {
                 && let Some((key, _)) = first_row(&context.txn, Family::History, &range)?
             {
                 let found = HistoryKey::read(&key);
-                let found = found.ok_or_else(|| Fault::corrupt("a history key is too short"))?;
+                let found = found.ok_or_else(|| {
+                    Fault::corrupt("a stored key of the execution history is too short")
+                })?;
                 let prefix = keys::final_prefix(class, found.bucket, self.tenant);
                 if !self.visit(context, &prefix, Some((class, found.bucket)))? {
                     return Ok(false);

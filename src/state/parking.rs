@@ -160,7 +160,7 @@ fn heads(
     )?;
     if foreign {
         return Err(Fault::corrupt(
-            "the key of an execution that waits for a concurrency key cannot be decoded",
+            "an entry in a concurrency key's waiting list cannot be decoded",
         ));
     }
     Ok(heads)

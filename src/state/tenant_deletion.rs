@@ -278,8 +278,9 @@ fn remove_history(
         let mut range = kept_range(&context.state.cluster, class);
         range.from = range.from.max(from.clone().unwrap_or_default());
         while let Some((key, bytes)) = first_row(&context.txn, Family::History, &range)? {
-            let found = HistoryKey::read(&key)
-                .ok_or_else(|| Fault::corrupt("a history key is too short"))?;
+            let found = HistoryKey::read(&key).ok_or_else(|| {
+                Fault::corrupt("a stored key of the execution history is too short")
+            })?;
             if found.tenant != tenant {
                 let bucket = found
                     .bucket

@@ -227,7 +227,7 @@ impl Check<'_> {
                 let name = || format!("start position of the {level:?} timer index");
                 self.problem(
                     name,
-                    format!("the position {from} is later than the cluster's current time, {now}"),
+                    format!("timers are marked as handled up to {from}, which is later than the cluster's current time, {now}"),
                 );
             }
         }
@@ -237,7 +237,7 @@ impl Check<'_> {
                 let name = || format!("pruning position of retention class {}", class.0);
                 self.problem(
                     name,
-                    "the position is too far ahead, and hides rows that are still within their retention period",
+                    "history is marked as expired although it is still within its retention period",
                 );
             }
         }
@@ -245,7 +245,7 @@ impl Check<'_> {
             let name = || "pruning position of the idempotency keys".to_owned();
             self.problem(
                 name,
-                "the position is later than the cluster's current time",
+                "keys are marked as expired up to a time that is later than the cluster's current time",
             );
         }
     }

@@ -56,7 +56,7 @@ pub(super) fn never_runs(kind: ProviderType, cron: &str) -> Option<String> {
     }
     if kind == ProviderType::PgCron && matches!(cron, "@yearly" | "@annually") {
         return Some(format!(
-            "pg_cron 1.6.0 to 1.6.7 accept {cron} but never run it; write \"0 0 1 1 *\""
+            "pg_cron 1.6.0 to 1.6.7 accept {cron} but never run it; for a yearly job, write \"0 0 1 1 *\""
         ));
     }
     items(cron).find_map(|(range, _)| {

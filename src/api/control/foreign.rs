@@ -124,7 +124,7 @@ pub(super) fn check_abilities(kind: ProviderType, desired: &DesiredState) -> Res
             ),
             "cron" if !is_line(value) || !value.as_str().is_some_and(is_classic) => {
                 format!(
-                    "{what} reads only five fields of values, ranges and steps, and no seconds; rewrite the expression, {HERE}"
+                    "{what} supports only the five fields of standard cron, without seconds or extensions; rewrite the expression, {HERE}"
                 )
             }
             "cron" => match value.as_str().and_then(|cron| never_runs(kind, cron)) {

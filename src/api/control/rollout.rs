@@ -125,7 +125,7 @@ fn next_of_waves(registry: Registry<'_>, plan: &ChangePlan) -> Result<Next, Erro
             && (failed.len() > waves.max_failures as usize || failed.len() == count)
         {
             let why = format!(
-                "{} of {count} changes failed at their providers, such as {example} (more than policy {policy} allows in `waves`)",
+                "{} of {count} changes failed at their providers, such as {example} (too many failures for the gradual rollout of policy {policy})",
                 failed.len()
             );
             return Ok(Next::Stop(plan.frozen.hash.clone(), why));

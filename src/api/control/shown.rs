@@ -132,7 +132,7 @@ fn detail(plan: &ChangePlan, now: Timestamp) -> String {
         PlanStatus::Empty => "nothing changes".to_owned(),
         PlanStatus::Approved => "the plan can be applied".to_owned(),
         PlanStatus::Applying if plan.evaluation.waves.is_some() => {
-            "apply the plan again to continue; each wave of changes starts when the providers have finished the previous one".to_owned()
+            "apply the plan again to continue; a policy rolls it out in waves, and the providers must finish each wave before you can start the next".to_owned()
         }
         PlanStatus::Applying => "apply the plan again to continue".to_owned(),
         PlanStatus::Succeeded => return "all changes were saved".to_owned(),
@@ -179,7 +179,7 @@ pub(super) fn refused(objection: Objection) -> Error {
         Objection::Pinned(name) => (
             Code::Pinned,
             format!(
-                "this change of {name} was rolled back; fix its manifest, or allow the change again with --unpin"
+                "this change of {name} was rolled back earlier, so it is blocked; fix its manifest, or pass --unpin to apply it anyway"
             ),
         ),
         Objection::MassPrune { missing, of } => (
@@ -203,7 +203,7 @@ impl From<ControlRefusal> for Error {
             ControlRefusal::Managed(collection) => Self::new(
                 Code::ManagedByManifest,
                 format!(
-                    "the collection {collection} manages this object: change its manifest, or as an admin add force=true (--force-managed)"
+                    "the collection {collection} manages this object: change its manifest; an admin can override this with force=true (--force-managed)"
                 ),
             ),
             ControlRefusal::TenantManaged(name) => Self::new(

@@ -110,7 +110,7 @@ fn after(issues: &mut Issues, at: &At<'_>, wire: &wire::SubmitExecution) -> Opti
         issues.add(
             &at.key("otherwise"),
             "contradiction",
-            "dead_letter is valid only with run_if succeeded; remove it",
+            "can be `dead_letter` only if `run_if` is `succeeded`; remove this field",
         );
     }
     let ids = names.iter().enumerate();

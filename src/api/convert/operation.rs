@@ -83,7 +83,7 @@ pub fn changes(
         (true, None) => issues.add(
             &at,
             "required",
-            "is required: queue, priority, retry or timeouts",
+            "is required, with at least one of queue, priority, retry or timeouts",
         ),
         (false, Some(_)) => issues.add(
             &at,

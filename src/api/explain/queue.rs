@@ -197,7 +197,7 @@ impl Lines<'_> {
 
     /// Work that is parked behind so much of other queues that nobody looked for its keys.
     fn somewhere(&self, tenant: TenantNo, count: u64) -> wire::WaitingWork {
-        let detail = "these executions wait for concurrency keys that have no free slot; executions of other queues wait for the same keys";
+        let detail = "these executions wait for concurrency keys that have no free slot; other queues use the same keys";
         wire::WaitingWork {
             tenant: tenant_name(&self.sight.reader, Some(tenant)),
             count,

@@ -113,7 +113,7 @@ fn quota_gate(refusal: &Refusal) -> wire::ExplainedGate {
         } => {
             let name = quota.as_str();
             let detail = format!(
-                "its next occurrence would be skipped: {current} of {limit} are in use ({name})"
+                "its next occurrence would be skipped: the limit {name} is reached, with {current} of {limit} in use"
             );
             wire::ExplainedGate {
                 limit: Some(*limit),

@@ -33,7 +33,7 @@ const KEEP_LATEST: &str = "Replaces the waiting execution that has the same uniq
  with that key continues, and the new one runs after it. The key's `on_conflict` must be `buffer_one` or omitted.";
 const BATCH: &str = "Adds the new executions to this batch, whose queue is then the default. A submission that finds an existing \
     execution adds no member.";
-const ADDED_BY: &str = "With `batch`: the id of the member whose job sends this request. A sealed batch accepts executions only \
+const ADDED_BY: &str = "With `batch`: the id of the running execution that sends this request. A sealed batch accepts executions only \
     from its own unfinished members.";
 const CONTAINS: &str =
     "Only executions whose id, kind or schedule name contains this text, ignoring case.";

@@ -80,7 +80,7 @@ fn reads() -> Vec<Route> {
             .param(
                 "cursor",
                 "string",
-                "The `next_cursor` of the previous page. Repeat `attempt` with it.",
+                "The `next_cursor` of the previous page. Send the same `attempt` as before.",
             )
             .param(
                 "tail_bytes",

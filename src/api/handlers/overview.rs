@@ -47,7 +47,7 @@ pub(super) fn route() -> Route {
         .asks_leader()
         .needs(Right::Read)
         .narrows()
-        .gives::<wire::Overview>(200, "It lists the dead letters of the first 50 tenants, and the 50 queues with the most ready jobs.")
+        .gives::<wire::Overview>(200, "Dead letters are listed for up to 50 tenants. The list of queues has the 50 queues with the most ready jobs.")
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

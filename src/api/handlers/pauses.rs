@@ -66,7 +66,7 @@ fn pause_end(
             issues.add_at("/until".into(), "in_the_past", detail);
         }
         None if is_paused && body.ramp.is_some() => {
-            let detail = "applies when the pause ends; add \"until\", or send this field later with the resume request";
+            let detail = "is valid only for a pause that has an end time; add \"until\", or send this field later with the resume request";
             issues.add_at("/ramp".into(), "invalid", detail);
         }
         _ => {}

@@ -34,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
             "/v1/queues/{queue}/steps:report",
             "reportStep",
             handler!(step),
-            "Used by a provider's worker to report an observation and ask whether to send a change.",
+            "Used by a provider's worker to report a job's current state, and to learn what it must write next.",
         )
         .takes::<wire::StepReport>()
         .gives::<wire::StepAnswer>(200, "The request to send to the provider, if any."),

@@ -127,7 +127,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
         checks.push(check("state", false, detail));
     }
     if api.config.login == Login::Required {
-        let detail = "passes once an admin token exists; a new cluster creates one as soon as its nodes have found each other";
+        let detail = "this check passes once an admin token exists; a new cluster creates one as soon as its nodes have found each other";
         checks.push(check("access", api.has_admin(), detail));
     }
     checks.extend(http_worker_check(&api));

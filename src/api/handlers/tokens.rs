@@ -121,14 +121,14 @@ fn grant(issues: &mut Issues, grants: wire::TokenGrants, spec: &mut TokenSpec) {
         issues.add(
             &collections,
             "invalid",
-            "can be granted only to a token that is limited to some tenants; add tenants",
+            "has no effect unless the token is limited to some tenants; add tenants",
         );
     }
     if !spec.providers.is_empty() && spec.collections.is_empty() {
         issues.add(
             &providers,
             "invalid",
-            "needs the field `collections` too, because a token uses providers only through its collections",
+            "has no effect without the field `collections`; add collections",
         );
     }
 }

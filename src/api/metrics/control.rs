@@ -25,19 +25,19 @@ punctual_leader::metrics! {
             => "Resources that are `failed` or `quarantined` need an operator; `unknown` resolves automatically. `punctual drift list` says what to do.";
         DriftAge: Gauge "drift_age_seconds" Seconds []
             "Age of the oldest drift that is not ignored."
-            => "Alert above an hour. `punctual drift fix` restores a resource, and `punctual drift accept` keeps the change.";
+            => "Alert if a resource stays out of sync for over an hour. `punctual drift fix` restores a resource, and `punctual drift accept` keeps the change.";
         CollectionResources: Gauge "collection_resources" Count ["collection" "sync"]
-            "`punctual_resources` for each collection, for routing alerts to teams.";
+            "Managed resources by collection and health. Use it to route alerts to teams.";
         CollectionDriftAge: Gauge "collection_drift_age_seconds" Seconds ["collection"]
             "`punctual_drift_age_seconds` for each collection.";
         Unfinished: Gauge "plans_unfinished" Count ["collection"]
             "Plans that are partly applied and have made no progress for 10 seconds."
             => "Finish these plans with `punctual apply --plan HASH`, or reject them.";
         Backlog: Gauge "steps_due" Count []
-            "Changes to external jobs whose next step is due.";
+            "Number of updates of external jobs that are ready to continue.";
         BacklogAge: Gauge "step_due_age_seconds" Seconds []
-            "How long the oldest due step of a change to an external job has been waiting."
-            => "Alert above 15 minutes: a provider is down, paused or has no worker, or a policy blocks the step.";
+            "Longest time that an update of an external job has been waiting to continue."
+            => "Alert if an update waits over 15 minutes: a provider is down, paused or has no worker, or a policy blocks the update.";
         UnknownAge: Gauge "step_unknown_age_seconds" Seconds []
             "Age of the oldest request to a provider whose outcome is unknown."
             => "Alert above 5 minutes: the provider cannot be read, so it is unknown whether a write took effect.";
@@ -46,7 +46,7 @@ punctual_leader::metrics! {
         ApprovalAge: Gauge "plan_approval_age_seconds" Seconds []
             "Age of the oldest plan that waits for approval.";
         Denials: Gauge "policy_denials" Count ["rule"]
-            "How many current operations and plans from the last hour each policy rule denies. Rules that deny nothing are not listed.";
+            "Denials by each policy rule. It counts updates in progress, and plans from the last hour. Rules that deny nothing are not listed.";
         Stale: Gauge "provider_stale" Count ["provider"]
             "1 if the provider's last scan was incomplete, or none was complete for three scan periods."
             => "While it is 1, changes to the provider's jobs may go undetected. `punctual provider list` says why.";

@@ -97,7 +97,7 @@ fn check_characters(text: &str) -> Result<(), RuleError> {
         c if c.is_control() => ("a control character", "remove it"),
         _ => (
             "not an ASCII character",
-            "a cron expression can contain only ASCII, so remove or replace it",
+            "a cron expression can contain only ASCII, so remove or replace this character",
         ),
     };
     let code = u32::from(c);

@@ -143,7 +143,11 @@ fn line(text: &str) -> Result<Line<'_>, RuleError> {
         match parameter.split_once('=') {
             Some((k, v)) if k.eq_ignore_ascii_case("TZID") => zone = Some(v),
             Some((k, _)) if k.eq_ignore_ascii_case("VALUE") => {}
-            _ => return Err(refuse(format!("{name}: only TZID and VALUE may follow ;"))),
+            _ => {
+                return Err(refuse(format!(
+                    "{name}: only the parameters TZID and VALUE are supported"
+                )));
+            }
         }
     }
     match name.as_str() {

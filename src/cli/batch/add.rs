@@ -38,7 +38,7 @@ pub(crate) struct Add {
     /// flags supply the fields that it omits. `-` is standard input.
     #[arg(long, value_name = "FILE", conflicts_with = "id")]
     lines: Option<PathBuf>,
-    /// Id of the batch's running job that adds these jobs, which a sealed batch requires. `punctual worker` sets it.
+    /// Id of the batch's running job that adds these jobs, needed if the batch is sealed. `punctual worker` sets it.
     #[arg(long, env = "PUNCTUAL_EXECUTION_ID", value_name = "EXECUTION")]
     added_by: Option<String>,
     #[command(flatten)]
@@ -93,7 +93,7 @@ pub(super) async fn run(add: Add, client: &Client, output: &Output) -> Result<Co
                 if let Some((Some(line), _)) = rest.first().filter(|_| sent > 0) {
                     tally.show(&add.batch, output);
                     output.note(&format!(
-                        "stopped at the request that starts with line {line}"
+                        "stopped; the jobs from line {line} on may not have been added"
                     ));
                 }
                 return Err(with_lines(error, rest).into());

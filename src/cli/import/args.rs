@@ -87,7 +87,7 @@ pub(crate) struct Crontab {
     /// The cron implementation that runs the file today. Without this flag, cronie is detected by its extra syntax.
     #[arg(long, value_enum)]
     flavour: Option<Flavour>,
-    /// Time fields on each line.
+    /// Format of the time fields: five as in Unix cron, or six with seconds first or a year last.
     #[arg(long, value_enum, default_value_t)]
     dialect: Dialect,
     /// Only list the times at which a program using this cron library would fire differently.

@@ -124,7 +124,7 @@ pub(super) const KEYS: &[Key] = &[
     },
     Key {
         example: "[{ audience = \"punctual\", claims = { sub = \"app:*\" }, issuer = \"https://ci.example.com\", name = \"ci\", roles = [\"producer\"] }]",
-        range: "tables with these five keys, and optionally tenants, queues, payloads, collections, providers, jwks_url, ca_file and bearer_file",
+        range: "tables with the keys shown below, and optionally tenants, queues, payloads, collections, providers, jwks_url, ca_file and bearer_file",
         set: |c, v| list_of(v).map(|rules| c.oidc.machines = rules),
         get: |c| tables_of(&c.oidc.machines),
         ..shared(

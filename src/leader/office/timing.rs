@@ -90,7 +90,7 @@ impl Office {
         if let Some(age) = age.filter(|age| *age > QUORUM_LOST.0) {
             tracing::warn!(
                 age_ms = age,
-                "a majority of the nodes is not responding; the leader is suspended until it does"
+                "a majority of the nodes is not responding; the leader is suspended until they respond again"
             );
             self.ended = Some(Ended::Deposed);
         }

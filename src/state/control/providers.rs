@@ -123,7 +123,7 @@ impl Registry<'_> {
                 && after.and_then(name).is_some()
                 && self.status(state, &change.name)?.is_some() =>
             {
-                "Punctual already runs a schedule with that name; choose another name, or adopt it here and then move it"
+                "Punctual already runs a schedule with that name; choose another name, or adopt the existing schedule and then move it to the provider"
             }
             _ => return Ok(None),
         };

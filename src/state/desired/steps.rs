@@ -321,7 +321,7 @@ impl<'a> Machine<'a> {
             ResourceAction::Resume => row.paused_until = None,
             ResourceAction::Approve if approvals_missing(&row.operation) == 0 => {
                 return unfit(
-                    "the resource has no operation that waits for approval; to repair drift, run `punctual drift fix`",
+                    "no change of this resource waits for approval; to repair drift, run `punctual drift fix`",
                 );
             }
             ResourceAction::Approve => {

@@ -177,7 +177,7 @@ impl Check<'_> {
                 let name = || format!("schedule {}/{id}", tenant.0);
                 self.problem(
                     name,
-                    format!("the schedule is missing from the followers of {parent}"),
+                    format!("the schedule runs after {parent}, but is missing from that schedule's list of children"),
                 );
             }
         }

@@ -221,7 +221,7 @@ fn count_backfill(
     let mut issues = Issues::default();
     if all.matched > most {
         let detail = format!(
-            "begins a range with more than {most} scheduled times; split it into several backfills"
+            "is too early: the range has more than {most} scheduled times; split it into several backfills"
         );
         issues.add(&At::Root.key("from"), "too_long", detail);
     }

@@ -34,7 +34,7 @@ pub(super) fn route() -> Route {
         .param(
             "execution",
             "string",
-            "Show the states for the run that includes this execution. For manual triggers, only each schedule's last ten are searched.",
+            "Show the chain's run that includes this execution. A manually triggered run must be among each schedule's last ten runs.",
         )
         .gives::<wire::Chain>(200, "The chain.")
         .refuses(&[Code::TenantNotFound, Code::ScheduleNotFound, Code::ExecutionNotFound])
