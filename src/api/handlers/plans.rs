@@ -80,7 +80,7 @@ pub(super) fn routes() -> Vec<Route> {
         plans(write("/v1/plans:rollback", "createRollback", handler!(rollback), "Creates a plan that restores earlier versions. To apply a rolled-back change again later, a plan must set `unpin`."))
             .takes::<wire::CreateRollback>()
             .refuses(&[Code::PlanNotFound, Code::ResourceNotFound, Code::ResourceBusy, Code::BaseMoved]),
-        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that makes the job's current state at its provider the desired state."))
+        plans(write("/v1/resources/{resource}:accept", "acceptDrift", handler!(accept), "Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."))
             .refuses(&[Code::ResourceNotFound, Code::ResourceBusy]),
         plans(write("/v1/drift:fix", "fixDrift", handler!(fix), "Creates a plan that repairs the drifted and failed resources of a collection. Quarantined resources are left out."))
             .takes::<wire::FixDrift>()

@@ -113,8 +113,8 @@ struct Fields {
     /// Time limit for one attempt.
     #[arg(long, value_name = "DURATION")]
     attempt_timeout: Option<String>,
-    /// How long a run may wait for a worker before it expires. With --each host, the host then counts as missed (default
-    /// there: 5m).
+    /// How long a run may wait for a worker before it expires. With --each host, the host then counts as missed (after
+    /// 5m by default).
     #[arg(long, value_name = "DURATION")]
     start_timeout: Option<String>,
     /// Add a label. Repeatable.
