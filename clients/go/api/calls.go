@@ -6122,8 +6122,8 @@ type ReportStepOptions struct {
 	DryRun bool `query:"dry_run"`
 }
 
-// ReportStep sends POST /v1/queues/{queue}/steps:report. Used by a provider's worker to report an observation and
-// ask whether to send a change.
+// ReportStep sends POST /v1/queues/{queue}/steps:report. Used by a provider's worker to report a job's current
+// state, and to learn what it must write next.
 func (c Calls) ReportStep(ctx context.Context, queueID string, body StepReport, options *ReportStepOptions) (*StepAnswer, error) {
 	return fetch[StepAnswer](ctx, c, "POST", at("/v1/queues/%s/steps:report", queueID), body, options)
 }
@@ -6276,8 +6276,8 @@ type AcceptDriftOptions struct {
 	Reason string `query:"reason"`
 }
 
-// AcceptDrift sends POST /v1/resources/{resource}:accept. Creates a plan that makes the job's current state at its
-// provider the desired state.
+// AcceptDrift sends POST /v1/resources/{resource}:accept. Creates a plan that accepts the drift: the job as it is
+// now at its provider becomes the desired state.
 func (c Calls) AcceptDrift(ctx context.Context, resourceID string, options *AcceptDriftOptions) (*Plan, error) {
 	return fetch[Plan](ctx, c, "POST", at("/v1/resources/%s:accept", resourceID), nil, options)
 }

@@ -4870,7 +4870,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/queues/${part(queue)}/stats`, { query: options });
   }
 
-  /** Used by a provider's worker to report an observation and ask whether to send a change. */
+  /** Used by a provider's worker to report a job's current state, and to learn what it must write next. */
   reportStep(queue: string, body: StepReport, options: { dry_run?: boolean | null } = {}): Promise<StepAnswer> {
     return this.call("POST", `/v1/queues/${part(queue)}/steps:report`, { body, query: options });
   }
@@ -5006,7 +5006,7 @@ export abstract class Calls {
     return this.call("GET", `/v1/resources/${part(resource)}/operations`, { query: options });
   }
 
-  /** Creates a plan that makes the job's current state at its provider the desired state. */
+  /** Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state. */
   acceptDrift(resource: string, options: { dry_run?: boolean | null; reason?: string | null } = {}): Promise<Plan> {
     return this.call("POST", `/v1/resources/${part(resource)}:accept`, { query: options });
   }

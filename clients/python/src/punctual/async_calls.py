@@ -1134,7 +1134,7 @@ class AsyncCalls:
         )
 
     async def report_step(self, queue: str, body: StepReport, *, dry_run: bool | None = None) -> StepAnswer:
-        """Used by a provider's worker to report an observation and ask whether to send a change."""
+        """Used by a provider's worker to report a job's current state, and to learn what it must write next."""
         return await self.call("POST", f"/v1/queues/{_part(queue)}/steps:report", body, query={"dry_run": dry_run})
 
     async def get_queue_throttle(
@@ -1292,7 +1292,7 @@ class AsyncCalls:
         )
 
     async def accept_drift(self, resource: str, *, dry_run: bool | None = None, reason: str | None = None) -> Plan:
-        """Creates a plan that makes the job's current state at its provider the desired state."""
+        """Creates a plan that accepts the drift: the job as it is now at its provider becomes the desired state."""
         return await self.call(
             "POST",
             f"/v1/resources/{_part(resource)}:accept",
