@@ -342,8 +342,8 @@ mod tests {
         assert_eq!(tls.ends_at(), Some(at("2031-02-15T00:00:00Z")));
         assert_eq!(tls.warning(at("2031-02-01T00:00:00Z")), None);
         for (now, words) in [
-            ("2031-02-01T00:00:01Z", "runs out at 2031-02-15"),
-            ("2031-02-16T00:00:00Z", "ran out at 2031-02-15"),
+            ("2031-02-01T00:00:01Z", "expires at 2031-02-15"),
+            ("2031-02-16T00:00:00Z", "expired at 2031-02-15"),
         ] {
             let said = tls.warning(at(now)).unwrap();
             assert!(said.contains(words), "{said}");

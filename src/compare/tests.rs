@@ -107,7 +107,7 @@ fn what_one_side_refuses_is_said_and_what_both_refuse_is_an_error() {
     assert!(refused.contains("'L' specified"), "{refused}");
     assert!(!found.complete && found.total == 0);
     let found = compared("0 0 9 * * Monday", "UTC", "2026-01-01T00:00:00Z");
-    assert!(found.refused_here.unwrap().contains("such as MON"));
+    assert!(found.refused_here.unwrap().contains("write MON"));
     assert_eq!(found.total, 0);
     assert_eq!(found.rule_as_there.unwrap()["cron"], "0 0 9 * * MON");
     let question = Question {

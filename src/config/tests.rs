@@ -188,7 +188,7 @@ fn contradictions_between_keys_are_found() {
         ),
         (
             "api_url = \"http://a:1\"\ntls.key_file = \"k\"\ntls.certificate_file = \"c\"",
-            "api_url: http://a:1: with [tls]",
+            "api_url: http://a:1: [tls] is set",
         ),
         ("log.level = \"loud=very\"", "log.level: "),
         (

@@ -274,7 +274,7 @@ class Manifests(unittest.TestCase):
         self.assertEqual(json.loads(node.run(f"plan {root / 'exported'} -c shop -o json").stdout)["change_count"], 0)
         path.write_text(json.dumps([tenant | {"spec": {}}]))
         node.run(f"apply {path} -c shop --prune --hold 1m")
-        self.assertIn("no channels", node.run("tenant notify shop").stdout)
+        self.assertIn("no notification channels", node.run("tenant notify shop").stdout)
         node.post("/v1/dev/clock:advance", {"by": "5m"})
         until("the deletion", lambda: node.run("channel get ops --tenant shop", code=None).returncode == 3)
 

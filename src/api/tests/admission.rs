@@ -267,7 +267,7 @@ async fn work_waits_for_a_preferred_worker_and_then_takes_any_that_fits() {
         nodes.execution("e-1:explain").await["summary"].to_string()
     };
     let (lease, why) = tokio::join!(claim(far, 60_000), explained);
-    assert!(why.contains("prefers"), "{why}");
+    assert!(why.contains("preferred labels"), "{why}");
     assert!(
         (30_000..30_100).contains(&lease["lateness_ms"].as_u64().unwrap()),
         "{lease}"

@@ -198,12 +198,12 @@ fn an_older_build_refuses_what_it_does_not_know() {
         (
             |row| row.policy.window = Some(after::Window::default()),
             2,
-            "field 3 of Policy, which has 2",
+            "field 3 of Policy, but this version knows only 2 fields",
         ),
         (
             |row| row.policy.plain.days[15] = 1,
             3,
-            "field 4 of Policy, which has 2",
+            "field 4 of Policy, but this version knows only 2 fields",
         ),
         (
             |row| {
@@ -212,19 +212,19 @@ fn an_older_build_refuses_what_it_does_not_know() {
                 }
             },
             4,
-            "field 3 of Action::Run, which has 2",
+            "field 3 of Action::Run, but this version knows only 2 fields",
         ),
         (
             |row| row.actions.push(after::Action::Wait(0)),
             5,
-            "variant 2 of Action, which has 2",
+            "variant 2 of Action, but this version knows only 2 variants",
         ),
         (
             |row| {
                 row.notes.insert("n".into(), 0);
             },
             6,
-            "field 5 of Row, which has 4",
+            "field 5 of Row, but this version knows only 4 fields",
         ),
     ];
     for (change, needed, said) in changes {

@@ -533,7 +533,7 @@ async fn settings_out_of_range_are_refused_before_anything_is_sent() {
                 wait: secs(61),
                 ..settings()
             },
-            "waits",
+            "wait time",
         ),
     ] {
         let fake = Fake::with_work(1);
