@@ -62,6 +62,7 @@ fn sources() -> BTreeMap<String, String> {
     for dir in [
         "src",
         "raft-tests/src",
+        "raft-tests/tests",
         "jepsen/src",
         "jepsen/tests",
         "tests",

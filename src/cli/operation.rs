@@ -389,7 +389,7 @@ fn show(o: &Operation, output: &Output) {
     let obstacle = |o: &Option<OperationObstacle>| o.as_ref().map(|o| o.detail.clone());
     let made = o.executions;
     let executions = format!(
-        "{} executions created, {} open, {} of {} failed their first attempt",
+        "{} created, {} open, {} of {} failed their first attempt",
         made.made, made.open, made.failed, made.tried
     );
     output.record(&[
