@@ -94,7 +94,7 @@ async fn diff_and_apply_report_what_is_wrong_at_a_crontab_provider() {
         &rig,
         &format!("{DIFF} --prune"),
         2,
-        "Provider/host still has schedules",
+        "Provider/host cannot be deleted yet, because it still has schedules",
     );
 
     let old = files.join("old");
