@@ -101,7 +101,10 @@ def test_pods_may_swap_addresses_while_dns_is_stale(cluster, install):
     for ordinal in range(3):
         cluster.start(ordinal, address=cluster.stale[cluster.name((ordinal + 1) % 3)])
     for pod in cluster.pods.values():
-        eventually(lambda pod=pod: "rejected a connection from another node" in pod.log.read_text(), "a node has reached the wrong peer")
+        eventually(
+            lambda pod=pod: "rejected a connection from another node" in pod.log.read_text(),
+            "a node has reached the wrong peer",
+        )
     cluster.stale = {}
     assert cluster.wait_for_voters(3) == {1: 1, 2: 2, 3: 3}
 
