@@ -7,7 +7,9 @@ use crate::bench::load::{check_batch, post, spread};
 use crate::bench::report::percentiles;
 use crate::cluster::Cluster;
 use crate::observe::EXECUTIONS;
+use crate::wait::{self, WIDE};
 
+const INDEXED: &str = "/v1/tenants/default/indexed-labels";
 const RUNS_OF_A_CUSTOMER: usize = 100;
 const BATCH: usize = 1_000;
 const SEARCHES: usize = 100;
@@ -19,9 +21,13 @@ const SEARCHES: usize = 100;
 pub async fn search(cluster: &Cluster, count: usize) -> Result<(String, Value), String> {
     let (api, customers) = (cluster.api()?, count / RUNS_OF_A_CUSTOMER);
     let indexed = json!({"labels": ["customer"]});
-    api.put("/v1/tenants/default/indexed-labels", &indexed)
-        .await?
-        .success()?;
+    api.put(INDEXED, &indexed).await?.success()?;
+    // Until the index is built, a search scans.
+    let is_built = || async {
+        let labels = api.get(INDEXED).await.ok()?.success().ok()?;
+        (labels["building"] == json!([])).then_some(())
+    };
+    wait::until("the label index", WIDE, is_built).await?;
     let loader = api.clone();
     spread(count / BATCH, 2, move |batch| {
         let api = loader.clone();
