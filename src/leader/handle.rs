@@ -29,8 +29,8 @@ use crate::handle::reports::ended_by;
 use crate::handle::room::Room;
 use crate::handle::sink::Sink;
 use crate::inbox::{Inbox, Message, Reply};
+use crate::leadership;
 use crate::levels;
-use crate::office;
 use crate::proposer::Parcel;
 use crate::rules::Rules;
 use crate::waiters::FinalWaiters;
@@ -202,7 +202,7 @@ impl Leader {
             clock: shared.runtime.clock(),
         };
         shared.replica.set_sink(Arc::new(sink));
-        let follow = office::follow(Arc::clone(&shared));
+        let follow = leadership::follow(Arc::clone(&shared));
         let task = shared.runtime.spawn("leader", Box::pin(follow));
         Arc::new(Self {
             shared,

@@ -33,10 +33,10 @@ pub mod handle;
 pub mod hour;
 pub mod inbox;
 mod label_index;
+mod leadership;
 pub mod levels;
 pub mod lines;
 pub mod metric;
-mod office;
 pub mod operations;
 pub mod peer_clocks;
 pub mod proposer;
@@ -55,6 +55,8 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use punctual_model::cluster_errors::Unavailable;
+
 use punctual_base::ids::{Kind, QueueId, TenantNo, WorkerId};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::command::leases::ReportItem;
@@ -62,38 +64,6 @@ use punctual_model::command::outcome::{Granted, Outcome, ReportResult};
 
 pub use handle::{Leader, LeaderParts, LeaderSettings};
 pub use metric::Figure;
-
-/// Why the leader of this node cannot answer now. Nothing was applied unless it is [`Unavailable::Unknown`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unavailable {
-    /// This node does not lead (or is still rebuilding).
-    #[error("this node is not the leader")]
-    NotLeader {
-        /// Who leads, as far as it knows.
-        leader: Option<u64>,
-    },
-    /// A queue in front of the log is full.
-    #[error("the leader is overloaded: too many writes are waiting; retry later")]
-    Overloaded {
-        /// When to try again.
-        retry_after: Millis,
-    },
-    /// Leadership was lost after the command was handed over: it may or may not have been applied.
-    #[error("leadership was lost while the command was in progress; its outcome is unknown")]
-    Unknown,
-    /// The node stops.
-    #[error("the node is stopping")]
-    Stopping,
-    /// A command is larger than a log entry may be.
-    #[error("{0}")]
-    TooLarge(String),
-    /// A command uses something that a node of the cluster cannot read yet.
-    #[error(
-        "this needs all nodes to run version {} or later; `punctual cluster status` shows what each node supports",
-        env!("CARGO_PKG_VERSION")
-    )]
-    TooNew,
-}
 
 /// The answer to one command.
 #[derive(Clone, Debug, PartialEq, Eq)]

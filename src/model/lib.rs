@@ -23,6 +23,7 @@ pub mod brake;
 pub mod chain;
 pub mod channel;
 pub mod cluster;
+pub mod cluster_errors;
 pub mod command;
 pub mod control;
 pub mod due;

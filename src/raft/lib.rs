@@ -71,6 +71,7 @@ pub use clocks::PeerClock;
 pub use invite::Invitation;
 pub use loss::{other_voters, unreadable};
 pub use node::{NodeParts, RaftNode};
+pub use punctual_model::cluster_errors::{BarrierError, ForwardError, MembershipError};
 pub use replace::{ANYBODY, drawn_id, name_of};
 pub use runtime::NodeRuntime;
 
@@ -107,55 +108,6 @@ pub enum ProposeError {
     #[error("leadership was lost after the write was appended to the log; its outcome is unknown")]
     Unknown,
     /// This node is stopping. The fate of what was in flight is unknown.
-    #[error("the node is stopping")]
-    Stopped,
-}
-
-/// Why a read barrier could not be passed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BarrierError {
-    /// No leader is known or reachable now; a retry is safe.
-    #[error("no leader is known or reachable")]
-    NoLeader,
-    /// No majority answered within the deadline; a retry is safe.
-    #[error("a majority of the nodes did not respond in time")]
-    NoQuorum,
-    /// This node is stopping.
-    #[error("the node is stopping")]
-    Stopped,
-}
-
-/// Why a change of membership was refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MembershipError {
-    /// Only the leader changes members.
-    #[error("this node is not the leader")]
-    NotLeader {
-        /// Who leads, as far as this node knows.
-        leader: Option<u64>,
-    },
-    /// Another change has not committed yet; one at a time.
-    #[error("another membership change is in progress")]
-    InProgress,
-    /// The learner has not caught up; promote it later.
-    #[error(
-        "node {id} is behind: it has applied the log up to index {applied:?}, but needs index {needed}"
-    )]
-    Behind {
-        /// Whom.
-        id: u64,
-        /// The last index known to be replicated to it.
-        applied: Option<u64>,
-        /// What it must have reached.
-        needed: u64,
-    },
-    /// The request makes no sense for the present members.
-    #[error("refused: {0}")]
-    Refused(String),
-    /// It was proposed, then leadership was lost: look at the membership again.
-    #[error("leadership was lost while the change was in progress; its outcome is unknown")]
-    Unknown,
-    /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }
@@ -324,20 +276,6 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// Stops Raft on this node; resolves when nothing of it runs any more. Leadership is not handed over.
     fn shutdown(&self) -> BoxFuture<'static, ()>;
-}
-
-/// Why a forwarded request has no answer.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ForwardError {
-    /// The request never left this node: a retry is safe.
-    #[error("node {0} is unreachable")]
-    Unreachable(u64),
-    /// It was sent, and no answer came: it may have been carried out.
-    #[error("no response from node {0}; the request may have been carried out")]
-    Unknown(u64),
-    /// The request or answer is larger than 8 MiB.
-    #[error("the message is too large to send to another node")]
-    TooLarge,
 }
 
 /// Requests from one node's API to another's, over the peer network; their content is opaque to `raft`.

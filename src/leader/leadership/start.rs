@@ -1,4 +1,4 @@
-//! Taking office: by which clock time goes, and the command that begins a term.
+//! The start of leadership: checks the clock, and proposes the first command of the term.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::clock::{Standing, has_begun};
 use crate::figures::LeaderMetric;
 use crate::handle::Shared;
 use crate::hour::Hour;
-use crate::office::{Ended, QUORUM_LOST, elapsed_since, outcomes_of};
+use crate::leadership::{Ended, QUORUM_LOST, elapsed_since, outcomes_of};
 use crate::proposer::Parcel;
 use punctual_base::fault::Fault;
 use punctual_base::time::Timestamp;

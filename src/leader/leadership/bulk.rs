@@ -1,4 +1,4 @@
-//! Operations: one step after the other, behind everything else.
+//! Runs bulk operations one step at a time, at a lower priority than all other work.
 //!
 //! Invariants:
 //! 1. At most one step, of whatever operation, is being read or under way: bulk work takes a bounded share however much of it there is.
@@ -11,13 +11,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::inbox::Message;
-use crate::office::{BEAT, Office, Origin};
+use crate::leadership::BEAT;
+use crate::leadership::term::{Origin, Term};
 use crate::operations;
 use crate::proposer::{Parcel, Queued};
+use punctual_base::ids::OperationId;
 use punctual_model::command::Envelope;
 use punctual_model::command::operations::StepOperation;
 use punctual_model::command::outcome::Outcome;
-use punctual_model::operation::{Operation, OperationId};
+use punctual_model::operation::Operation;
 
 /// How often the next step is looked for.
 const LOOK: Duration = Duration::from_millis(50);
@@ -28,16 +30,16 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Commands that wait for the log from which on other work goes first.
 const CROWD: usize = 64;
 
-/// When operations go on.
+/// Decides when each operation takes its next step.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct BulkOperations {
     busy: bool,
     look_at: Instant,
     /// From when on the next step of each may go.
     ready_at: BTreeMap<OperationId, Instant>,
 }
 
-impl Pace {
+impl BulkOperations {
     /// Everything may go on at once.
     pub(super) fn new() -> Self {
         Self {
@@ -51,55 +53,58 @@ impl Pace {
     pub(super) fn next_look(&self) -> Option<Instant> {
         (!self.busy).then_some(self.look_at)
     }
-}
 
-impl Office {
     /// Reads the next step of the operation that has waited longest.
-    pub(super) fn step_operations(&mut self) {
+    pub(super) fn step_operations(&mut self, term: &Term, due_backlog: usize) {
         let now = Instant::now();
-        if self.pace.busy || now < self.pace.look_at {
+        if self.busy || now < self.look_at {
             return;
         }
-        let replica = Arc::clone(&self.shared.replica);
+        let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
         // Other operations of a tenant that is being deleted wait: an abort must find everything as it was.
         let deletion = |row: &Operation| resident.tenants.get(&row.tenant)?.deletion;
         let is_running =
-            |row: &&Operation| row.goes_on(self.now) && deletion(row).is_none_or(|id| id == row.id);
+            |row: &&Operation| row.goes_on(term.now) && deletion(row).is_none_or(|id| id == row.id);
         let running = resident.operations.values().filter(is_running);
         let running: Vec<&Operation> = running.collect();
-        self.pace.look_at = now + if running.is_empty() { BEAT } else { LOOK };
-        let ready_at = &mut self.pace.ready_at;
+        self.look_at = now + if running.is_empty() { BEAT } else { LOOK };
+        let ready_at = &mut self.ready_at;
         ready_at.retain(|id, _| running.iter().any(|row| row.id == *id));
         let may_go = running.into_iter().filter(|row| row.room() > 0);
         let first = may_go
             .map(|row| (*ready_at.entry(row.id).or_insert(now), row))
             .min_by_key(|(at, row)| (*at, row.id));
-        let is_crowded = self.lanes.len() >= CROWD || self.firing.backlog() > 0;
+        let is_crowded = term.lanes.len() >= CROWD || due_backlog > 0;
         let patience = if is_crowded { PATIENCE } else { Duration::ZERO };
         let Some((_, row)) = first.filter(|(at, _)| *at + patience <= now) else {
             return;
         };
         let row = row.clone();
         drop(resident);
-        self.pace.busy = true;
-        let rules = Arc::clone(&self.shared.rules);
-        let stamp = self.now;
-        self.job(move || {
+        self.busy = true;
+        let rules = Arc::clone(&term.shared.rules);
+        let stamp = term.now;
+        term.spawn_job(move || {
             let step = operations::next_step(&replica, &rules, stamp, &row)?;
             Ok(Message::Step(row.id, step))
         });
     }
 
     /// A step was read.
-    pub(super) fn take_step(&mut self, operation: OperationId, step: Option<StepOperation>) {
+    pub(super) fn take_step(
+        &mut self,
+        term: &mut Term,
+        operation: OperationId,
+        step: Option<StepOperation>,
+    ) {
         let Some(step) = step else {
             self.rest(operation, LOOK, Duration::ZERO);
             return;
         };
         let items = step.items.len();
         match Parcel::pack(&Envelope::leader(step.into())) {
-            Ok(parcel) => self.lanes.push_api(Queued {
+            Ok(parcel) => term.lanes.push_api(Queued {
                 parcel,
                 origin: Origin::Step { operation, items },
                 glued: false,
@@ -115,6 +120,7 @@ impl Office {
     /// A step was applied, or refused because somebody was faster.
     pub(super) fn step_answered(
         &mut self,
+        term: &Term,
         operation: OperationId,
         items: usize,
         outcome: &Outcome,
@@ -124,9 +130,9 @@ impl Office {
             _ => 0,
         };
         let rate = {
-            let resident = self.shared.replica.resident();
+            let resident = term.shared.replica.resident();
             let row = resident.operations.get(&operation);
-            row.map_or(1, |row| row.rate_at(self.now))
+            row.map_or(1, |row| row.rate_at(term.now))
         };
         let is_held = (done as usize) < items;
         let wait = if is_held { REST } else { Duration::ZERO };
@@ -135,12 +141,12 @@ impl Office {
 
     /// Lets an operation wait at least `least`, and keeps it to its rate: `worth` is how long the last step should have taken.
     fn rest(&mut self, operation: OperationId, least: Duration, worth: Duration) {
-        self.pace.busy = false;
+        self.busy = false;
         let now = Instant::now();
-        let ready_at = self.pace.ready_at.entry(operation).or_insert(now);
+        let ready_at = self.ready_at.entry(operation).or_insert(now);
         let begun = now.checked_sub(worth).unwrap_or(now);
         *ready_at = (now + least).max((*ready_at).max(begun) + worth);
         // A high rate needs more than one step for each `LOOK`.
-        self.pace.look_at = self.pace.look_at.min(*ready_at);
+        self.look_at = self.look_at.min(*ready_at);
     }
 }

@@ -15,8 +15,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::inbox::Message;
+use crate::leadership::claim_server::ClaimServer;
+use crate::leadership::term::Term;
 use crate::lines::Filter;
-use crate::office::Office;
 use crate::sweeps::has_free_slot;
 use punctual_base::fault::Fault;
 use punctual_base::ids::{QueueNo, TenantNo};
@@ -98,14 +99,14 @@ impl FreeSlots {
     }
 }
 
-impl Office {
+impl ClaimServer {
     /// Starts a search for a key with a free slot, if a worker waits that may take what is parked there.
-    pub(super) fn search_parked(&mut self) {
+    pub(crate) fn search_parked(&mut self, term: &Term) {
         if !self.free_slots.changed || self.free_slots.searching {
             return;
         }
         self.free_slots.changed = false;
-        let replica = Arc::clone(&self.shared.replica);
+        let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
         let now = Instant::now();
         if resident.cluster.level() < 2 || self.claims.waiting() == 0 {
@@ -116,7 +117,7 @@ impl Office {
             .retain(|name, _| has_free_slot(&resident, name));
         let mut takers: BTreeMap<TenantNo, Takers> = BTreeMap::new();
         let mut chosen = None;
-        let at = self.now;
+        let at = term.now;
         for (name, from) in &mut self.free_slots.keys {
             let of_tenant = takers
                 .entry(name.0)
@@ -136,7 +137,7 @@ impl Office {
         drop(resident);
         if let Some((name, takers)) = chosen {
             self.free_slots.searching = true;
-            self.job(move || search(&replica, at, &name, &takers).map(Message::Parked));
+            term.spawn_job(move || search(&replica, at, &name, &takers).map(Message::Parked));
         }
     }
 
@@ -169,9 +170,9 @@ impl Office {
     }
 
     /// A search has found these.
-    pub(super) fn take_parked(&mut self, found: Vec<ReadyItem>) {
+    pub(crate) fn take_parked(&mut self, term: &Term, found: Vec<ReadyItem>) {
         self.free_slots.searched();
-        let replica = Arc::clone(&self.shared.replica);
+        let replica = Arc::clone(&term.shared.replica);
         let resident = replica.resident();
         for item in found {
             self.dirty.insert(item.queue);

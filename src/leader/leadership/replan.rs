@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::inbox::Message;
-use crate::office::{BEAT, Ended, Office, Origin};
+use crate::leadership::term::{Origin, Term};
+use crate::leadership::{BEAT, Ended};
 use crate::proposer::{Parcel, Queued};
 use crate::replanning::Pass;
 use punctual_base::ids::Revision;
@@ -40,63 +41,61 @@ impl Replanning {
                 matches!(outcome, Outcome::Processed { done } if *done as usize == items);
         }
     }
-}
 
-impl Office {
-    pub(super) fn step_replanning(&mut self) {
-        let (now, state) = (Instant::now(), &mut self.replanning);
-        if state.busy || state.look_at.is_some_and(|at| now < at) {
+    pub(super) fn step_replanning(&mut self, term: &mut Term) {
+        let now = Instant::now();
+        if self.busy || self.look_at.is_some_and(|at| now < at) {
             return;
         }
-        state.look_at = Some(now + BEAT);
-        let pass = state
+        self.look_at = Some(now + BEAT);
+        let pass = self
             .pass
             .take()
-            .or_else(|| Pass::begin(&self.shared.replica.resident()));
+            .or_else(|| Pass::begin(&term.shared.replica.resident()));
         let Some(mut pass) = pass else { return };
         if pass.tenants.is_empty() {
             if pass.is_whole {
-                self.propose_plans(Vec::new(), pass.upto);
+                self.propose_plans(term, Vec::new(), pass.upto);
             }
             return;
         }
-        (state.busy, state.look_at) = (true, Some(now + EVERY));
+        (self.busy, self.look_at) = (true, Some(now + EVERY));
         let (replica, rules) = (
-            Arc::clone(&self.shared.replica),
-            Arc::clone(&self.shared.rules),
+            Arc::clone(&term.shared.replica),
+            Arc::clone(&term.shared.rules),
         );
-        let stamp = self.now;
-        self.job(move || {
+        let stamp = term.now;
+        term.spawn_job(move || {
             let items = pass.step(&replica, &rules.compiler, stamp)?;
             Ok(Message::Replanned(pass, items))
         });
     }
 
     /// A step was read.
-    pub(super) fn take_plans(&mut self, pass: Pass, items: Vec<Replan>) {
-        (self.replanning.pass, self.replanning.busy) = (Some(pass), false);
+    pub(super) fn take_plans(&mut self, term: &mut Term, pass: Pass, items: Vec<Replan>) {
+        (self.pass, self.busy) = (Some(pass), false);
         if !items.is_empty() {
-            self.propose_plans(items, Revision::default());
+            self.propose_plans(term, items, Revision::default());
         }
     }
 
-    fn propose_plans(&mut self, items: Vec<Replan>, through: Revision) {
-        self.replanning.busy = true;
+    fn propose_plans(&mut self, term: &mut Term, items: Vec<Replan>, through: Revision) {
+        self.busy = true;
         let origin = Origin::Replan(items.len());
         match Parcel::pack(&Envelope::leader(ReplanSchedules { items, through }.into())) {
-            Ok(parcel) => self.lanes.push_api(Queued {
+            Ok(parcel) => term.lanes.push_api(Queued {
                 parcel,
                 origin,
                 glued: false,
             }),
             // The bounds on items and their steps keep it below the limit.
-            Err(why) => self.ended = Some(Ended::Unfit(why)),
+            Err(why) => term.ended = Some(Ended::Unfit(why)),
         }
     }
+}
 
-    /// Whether every schedule follows every change.
-    pub(super) fn is_replanned(&self) -> bool {
-        let resident = self.shared.replica.resident();
-        resident.cluster.replan_to <= resident.cluster.replanned
-    }
+/// Whether every schedule follows every change.
+pub(super) fn is_done(term: &Term) -> bool {
+    let resident = term.shared.replica.resident();
+    resident.cluster.replan_to <= resident.cluster.replanned
 }

@@ -1,0 +1,411 @@
+//! Serves claims: holds a worker's request until there is work for it, and responds with the leases.
+//!
+//! `grants` picks the work, `ready_queues` keeps the heads of the ready queues in memory, and `parked` finds work for free
+//! slots of concurrency keys.
+
+mod grants;
+mod parked;
+mod ready_queues;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::admission::Admission;
+use crate::claims::{Claims, NewClaim, Waiter};
+use crate::inbox::LeaseName;
+use crate::leadership::claim_server::parked::FreeSlots;
+use crate::leadership::leases;
+use crate::leadership::term::{GroupReply, Term};
+use crate::workers::WorkerKey;
+use crate::{Claim, Claimed, Unavailable};
+use punctual_base::ids::{QueueNo, WorkerId};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_base::width;
+use punctual_model::command::outcome::{Granted, ReportResult};
+use punctual_state::reader::Found;
+use punctual_state::resident::Resident;
+
+/// How long a claim that would not wait does so while the lines of its queues are being opened.
+const OPENING: Duration = Duration::from_millis(250);
+/// When to ask again after an empty answer to a claim that would not wait.
+const POLL_AFTER: Millis = Millis(500);
+
+/// What came of trying to serve a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tried {
+    /// A grant is under way.
+    Granting,
+    /// Nothing in its queues is for it.
+    Nothing,
+    /// Its worker holds as much as it may.
+    NoSlot,
+}
+
+pub(super) struct ClaimServer {
+    admission: Admission,
+    free_slots: FreeSlots,
+    claims: Claims,
+    /// Claims that repeat the request id of a claim whose grant is in progress.
+    deferred: BTreeMap<u64, Vec<NewClaim>>,
+    /// For each worker, the leases that are proposed and not applied yet.
+    granting: BTreeMap<WorkerId, u32>,
+    /// Queues that have changed since their waiting claims were served.
+    dirty: BTreeSet<QueueNo>,
+    /// Queues of which more must be read from the store.
+    to_prefetch: BTreeSet<QueueNo>,
+    /// The number of grants. It decides with which queue a claim for all queues begins.
+    turns: u64,
+    page_jobs: usize,
+    /// Rises when the ready queues are reloaded, so that pages which were read before are dropped.
+    queue_generation: u64,
+}
+
+impl ClaimServer {
+    pub(super) fn new(resident: &Resident) -> Self {
+        Self {
+            admission: Admission::rebuild(resident),
+            free_slots: FreeSlots::rebuild(resident),
+            claims: Claims::default(),
+            deferred: BTreeMap::new(),
+            granting: BTreeMap::new(),
+            dirty: BTreeSet::new(),
+            to_prefetch: BTreeSet::new(),
+            turns: 0,
+            page_jobs: 0,
+            queue_generation: 0,
+        }
+    }
+
+    /// A claim arrives.
+    pub(super) fn claim(&mut self, term: &mut Term, new: NewClaim) {
+        if term.ended.is_some() {
+            // The leases that a replay would find here may have ended long ago.
+            return drop(new.reply.send(Err(term.shared.not_leader())));
+        }
+        let id = new.id;
+        let worker = new.claim.worker_key();
+        if let Some(earlier) = self.claims.repeated_by(&new.claim) {
+            if self.claims.get(earlier).is_some_and(|w| w.granting) {
+                // It gets the same leases, once they are granted.
+                self.deferred.entry(earlier).or_default().push(new);
+                return;
+            }
+            self.finish(term, earlier, Vec::new(), false);
+        }
+        let shared_slots = self.shared_slots(term, &new);
+        let reports = self.claims.admit(new);
+        if let Some(waiter) = self.claims.get_mut(id) {
+            waiter.shared_slots = shared_slots;
+        }
+        let reporting = !reports.is_empty();
+        if reporting {
+            let group = term.new_group(reports.len(), GroupReply::Claim(id));
+            term.push_parts(group, reports);
+            self.note_endings(term, id);
+        }
+        let draining = term.shared.workers.lock().is_draining(&worker);
+        if self.has_replay(term, id) || draining {
+            self.finish_when_reported(term, id);
+            return;
+        }
+        self.grant_or_wait(term, id, reporting);
+    }
+
+    /// The slots of a worker that shares them among tenants: those that it uses, and the free ones that it claims for.
+    fn shared_slots(&self, term: &Term, new: &NewClaim) -> Option<u64> {
+        let claim = Some(&new.claim).filter(|claim| claim.shares_slots)?;
+        let resident = term.shared.replica.resident();
+        let held = resident.held.get(&claim.worker).map_or(0, BTreeSet::len);
+        let used = held.saturating_sub(new.over.len());
+        (resident.tenants.len() > 1).then(|| width::to_u64(used) + u64::from(claim.max))
+    }
+
+    /// Tells admission of the leases that a new claim reports as over.
+    fn note_endings(&mut self, term: &Term, claim: u64) {
+        let resident = term.shared.replica.resident();
+        let over = self.claims.get(claim).into_iter().flat_map(|w| &w.over);
+        for (execution, token) in over {
+            if let Some(lease) = resident
+                .leases_on(execution)
+                .find(|lease| lease.fencing_token == *token)
+            {
+                self.admission.ending(lease);
+            }
+        }
+    }
+
+    /// Grants a claim what there is. With nothing it waits as long as it would, and one that would not until what is being
+    /// looked for on its account is there.
+    fn grant_or_wait(&mut self, term: &mut Term, id: u64, glued: bool) {
+        let replica = Arc::clone(&term.shared.replica);
+        let resident = replica.resident();
+        if self.try_grant(term, &resident, id, None, glued) == Tried::Granting {
+            return;
+        }
+        let opening = self.mark_for_prefetch(&resident, id) | self.may_find_parked(&resident, id);
+        drop(resident);
+        let Some(waiter) = self.claims.get(id) else {
+            return;
+        };
+        let now = Instant::now();
+        self.free_slots.changed = true;
+        if waiter.deadline > now {
+            self.claims.wait(id);
+        } else if opening {
+            self.claims.postpone(id, now + OPENING);
+            self.claims.wait(id);
+        } else if !waiter.reporting {
+            self.finish_when_reported(term, id);
+        }
+    }
+
+    /// Whether leases of an earlier claim with the same request id live.
+    fn has_replay(&self, term: &Term, id: u64) -> bool {
+        let resident = term.shared.replica.resident();
+        let waiter = self.claims.get(id);
+        waiter.is_some_and(|w| w.earlier_leases(&resident).next().is_some())
+    }
+
+    /// Notes the queues of a claim whose lines must be read further. Answers whether there are any.
+    fn mark_for_prefetch(&mut self, resident: &Resident, id: u64) -> bool {
+        let Some(waiter) = self.claims.get(id) else {
+            return false;
+        };
+        let mut queues = self.queues_of(resident, &waiter.claim);
+        queues.retain(|no| self.admission.is_hungry(*no));
+        let opening = !queues.is_empty();
+        self.to_prefetch.extend(queues);
+        opening
+    }
+
+    /// The queues that a claim asks, in order of preference. Of one that asks every queue: those with something ready, each
+    /// claim beginning with another one, so that all have their turn.
+    fn queues_of(&self, resident: &Resident, claim: &Claim) -> Vec<QueueNo> {
+        let numbers = claim.queues.iter();
+        let numbers = numbers.filter_map(|queue| resident.queue_numbers.get(queue).copied());
+        if !claim.queues.is_empty() {
+            return numbers.collect();
+        }
+        let mut all: Vec<QueueNo> = self.admission.queues().collect();
+        if !all.is_empty() {
+            let turn = width::to_usize(self.turns) % all.len();
+            all.rotate_left(turn);
+        }
+        all
+    }
+
+    /// Serves the waiters of every queue in which something changed.
+    pub(super) fn serve(&mut self, term: &mut Term) {
+        for id in self.claims.overdue(Instant::now()) {
+            // One of which something is under way is looked at again after that.
+            let is_busy = |w: &Waiter| w.granting || w.reporting;
+            if !self.claims.get(id).is_some_and(is_busy) {
+                self.finish_when_reported(term, id);
+            }
+        }
+        self.dirty.extend(self.admission.wake(term.now));
+        if self.dirty.is_empty() {
+            return;
+        }
+        let replica = Arc::clone(&term.shared.replica);
+        let resident = replica.resident();
+        // Queues take turns at what they share: the slots of a key, a tenant or the cluster.
+        let mut dirty: Vec<QueueNo> = std::mem::take(&mut self.dirty).into_iter().collect();
+        dirty.sort_by_key(|queue| self.admission.last_pick(*queue));
+        for queue in dirty {
+            self.serve_queue(term, &resident, queue);
+        }
+    }
+
+    fn serve_queue(&mut self, term: &mut Term, resident: &Resident, no: QueueNo) {
+        let Some(row) = resident.queues.get(&no) else {
+            return;
+        };
+        let mut asked: BTreeSet<u64> = self.claims.firsts(&row.id).into_iter().collect();
+        while let Some(id) = asked.pop_first() {
+            if !self.admission.has_work(no) {
+                break;
+            }
+            let Some(waiter) = self.claims.get(id) else {
+                continue;
+            };
+            let behind = self.claims.behind(&row.id, id, &waiter.filter);
+            if waiter.is_gone() {
+                self.claims.remove(id);
+                asked.extend(behind);
+                continue;
+            }
+            match self.try_grant(term, resident, id, Some(no), false) {
+                Tried::Granting | Tried::NoSlot => asked.extend(behind),
+                // Those behind it take the same.
+                Tried::Nothing => {}
+            }
+        }
+        if self.claims.is_awaited(&row.id) || self.admission.has_work(no) {
+            self.to_prefetch.insert(no);
+        }
+    }
+
+    /// What was under way for a claim has brought it nothing. What was picked may have found its key full, and its reports
+    /// may have freed a slot: other work may go now.
+    fn try_again(&mut self, term: &mut Term, id: u64) {
+        let Some(waiter) = self.claims.get(id) else {
+            return;
+        };
+        if waiter.ending || waiter.is_gone() {
+            self.finish_when_reported(term, id);
+        } else {
+            self.grant_or_wait(term, id, false);
+        }
+    }
+
+    /// The reports that a claim carried were applied.
+    pub(super) fn reports_answered(
+        &mut self,
+        term: &mut Term,
+        id: u64,
+        results: Vec<ReportResult>,
+    ) {
+        let Some(waiter) = self.claims.get_mut(id) else {
+            return;
+        };
+        waiter.reports = results;
+        waiter.reporting = false;
+        let is_over = waiter.deadline <= Instant::now();
+        if !waiter.granting && (waiter.ending || waiter.is_gone() || is_over) {
+            self.try_again(term, id);
+        }
+    }
+
+    /// Answers a claim without new work as soon as nothing of it is under way; with the leases of an earlier claim
+    /// with the same request id, if they live.
+    fn finish_when_reported(&mut self, term: &mut Term, id: u64) {
+        self.claims.leave(id);
+        let Some(waiter) = self.claims.get_mut(id) else {
+            return;
+        };
+        if waiter.reporting || waiter.granting {
+            waiter.ending = true;
+            return;
+        }
+        let leases = self.replay(term, id);
+        let replayed = !leases.is_empty();
+        self.finish(term, id, leases, replayed);
+    }
+
+    /// The live leases that an earlier claim with the same request id got.
+    fn replay(&self, term: &Term, id: u64) -> Vec<Granted> {
+        let Some(waiter) = self.claims.get(id) else {
+            return Vec::new();
+        };
+        let reader = term.shared.replica.read();
+        let mut leases = Vec::new();
+        for key in waiter.earlier_leases(&reader) {
+            match reader.execution(key.1, &key.0) {
+                Ok(Some(Found::Open(execution, Some(lease)))) => leases.push(Granted {
+                    lease: *lease,
+                    execution: *execution,
+                }),
+                Ok(_) => {}
+                Err(fault) => {
+                    tracing::error!(execution = %key.0, "cannot read a leased execution from the store: {fault}")
+                }
+            }
+        }
+        leases
+    }
+
+    /// Answers a claim. What cannot be delivered is given back.
+    fn finish(&mut self, term: &mut Term, id: u64, leases: Vec<Granted>, replayed: bool) {
+        let Some(waiter) = self.claims.remove(id) else {
+            return;
+        };
+        let worker = waiter.claim.worker.clone();
+        let took_office_at = term.shared.replica.resident().cluster.took_office_at;
+        let key = waiter.claim.worker_key();
+        let drain = term.shared.workers.lock().is_draining(&key);
+        let is_short = waiter.claim.wait == Millis::ZERO && leases.is_empty();
+        let poll_after = if is_short { POLL_AFTER } else { Millis::ZERO };
+        let mut claimed = no_leases(term.now, drain, poll_after);
+        claimed.deadlines = leases
+            .iter()
+            .map(|g| g.lease.effective_deadline(took_office_at))
+            .collect();
+        claimed.leases = leases;
+        claimed.reports = waiter.reports;
+        claimed.replayed = replayed;
+        let unsent = waiter.reply.send(Ok(claimed)).err();
+        let followers = self.deferred.remove(&id).unwrap_or_default();
+        if let (Some(Ok(claimed)), true) = (unsent, followers.is_empty()) {
+            let names: Vec<LeaseName> = claimed.leases.iter().map(name_of).collect();
+            leases::give_back(term, &worker, &names);
+        }
+        for new in followers {
+            self.claim(term, new);
+        }
+    }
+
+    /// The caller of a claim is gone.
+    pub(super) fn hang_up(&mut self, id: u64) {
+        let busy = self
+            .claims
+            .get(id)
+            .is_some_and(|w| w.granting || w.reporting);
+        if busy {
+            // Its grant is given back when it is answered.
+            self.claims.leave(id);
+        } else {
+            self.claims.remove(id);
+        }
+    }
+
+    /// Ends the polls of a worker that is told to claim no more.
+    pub(super) fn end_polls(&mut self, term: &mut Term, (worker, owner): &WorkerKey) {
+        for id in self.claims.of_worker(worker) {
+            if self.claims.get(id).is_some_and(|w| w.claim.owner == *owner) {
+                self.finish_when_reported(term, id);
+            }
+        }
+    }
+
+    pub(super) fn fail_claim(&mut self, id: u64, why: Unavailable) {
+        if let Some(waiter) = self.claims.remove(id) {
+            let _gone = waiter.reply.send(Err(why));
+        }
+    }
+
+    pub(super) fn reject_claims(&mut self, why: &Unavailable) {
+        for waiter in self.claims.drain() {
+            let _gone = waiter.reply.send(Err(why.clone()));
+        }
+        for new in std::mem::take(&mut self.deferred).into_values().flatten() {
+            let _gone = new.reply.send(Err(why.clone()));
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.claims.next_deadline()
+    }
+}
+
+fn name_of(granted: &Granted) -> LeaseName {
+    let lease = &granted.lease;
+    (lease.tenant, lease.execution.clone(), lease.fencing_token)
+}
+
+/// An empty answer to a claim of `worker` at log time `now`.
+fn no_leases(now: Timestamp, drain: bool, poll_after: Millis) -> Claimed {
+    Claimed {
+        leases: Vec::new(),
+        bodies: Vec::new(),
+        reports: Vec::new(),
+        replayed: false,
+        drain,
+        poll_after,
+        now,
+        deadlines: Vec::new(),
+    }
+}

@@ -1,0 +1,249 @@
+//! Picks executions for a claim, proposes their leases, and handles the outcome.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::admission::{SlotShares, Want};
+use crate::claims::Waiter;
+use crate::figures::LeaderMetric;
+use crate::leadership::claim_server::{ClaimServer, Tried};
+use crate::leadership::term::{Origin, Term};
+use crate::{Claim, Unavailable};
+use punctual_base::ids::{ExecutionId, QueueNo, TenantNo, WorkerId};
+use punctual_base::width;
+use punctual_model::command::leases::{GrantItem, GrantLeases, ITEMS_MAX, LeaseCommand};
+use punctual_model::command::outcome::{GrantResult, Granted, Outcome, ReadyItem};
+use punctual_model::command::{Command, Envelope};
+use punctual_state::resident::Resident;
+
+/// Payload bytes of one answer at most; the HTTP body has a bound too.
+const ANSWER_BYTES: u64 = 6 * 1024 * 1024;
+
+impl ClaimServer {
+    /// Picks work for a claim and puts the grant into the lane. `changed`: the queue in which there is something new; a claim
+    /// of every queue has found nothing in the others. `glued`: into the entry of its reports.
+    pub(super) fn try_grant(
+        &mut self,
+        term: &mut Term,
+        resident: &Resident,
+        id: u64,
+        changed: Option<QueueNo>,
+        glued: bool,
+    ) -> Tried {
+        let Some(waiter) = self.claims.get(id) else {
+            return Tried::Nothing;
+        };
+        let filter = Arc::clone(&waiter.filter);
+        let Some(max) = self.free_slots_of(term, resident, waiter) else {
+            return Tried::NoSlot;
+        };
+        let queues = match changed.filter(|_| waiter.claim.queues.is_empty()) {
+            Some(queue) => vec![queue],
+            None => self.queues_of(resident, &waiter.claim),
+        };
+        let max_bytes = waiter.claim.max_bytes;
+        let mut want = Want {
+            filter: &filter,
+            max,
+            bytes: max_bytes.min(ANSWER_BYTES),
+            first: true,
+            shares: waiter
+                .shared_slots
+                .map(|slots| SlotShares::of(resident, &waiter.claim.worker, slots)),
+        };
+        let mut items = Vec::new();
+        for queue in queues {
+            items.extend(self.admission.pick(resident, term.now, queue, &mut want));
+            if want.max == 0 {
+                break;
+            }
+        }
+        if items.is_empty() {
+            // Another worker with the same filter may have a slot for a tenant that has used up its share of this one.
+            return want.shares.map_or(Tried::Nothing, |_| Tried::NoSlot);
+        }
+        self.claims.leave(id);
+        self.turns = self.turns.wrapping_add(1);
+        self.push_grant(term, id, items, glued);
+        Tried::Granting
+    }
+
+    fn push_grant(&mut self, term: &mut Term, id: u64, items: Vec<ReadyItem>, glued: bool) {
+        let Some(waiter) = self.claims.get_mut(id) else {
+            return;
+        };
+        waiter.granting = true;
+        let claim = &waiter.claim;
+        let worker = claim.worker.clone();
+        let grant = GrantLeases {
+            worker: worker.clone(),
+            request_id: claim.request_id.clone(),
+            duration: claim.lease,
+            start_confirmation: claim.start_confirmation,
+            items: items
+                .iter()
+                .map(|item| GrantItem {
+                    queue: item.queue,
+                    tenant: item.tenant,
+                    execution: item.execution.clone(),
+                })
+                .collect(),
+        };
+        let count = items.len();
+        *self.granting.entry(worker.clone()).or_default() +=
+            u32::try_from(count).unwrap_or(u32::MAX);
+        let envelope = Envelope::leader(Command::Lease(LeaseCommand::Grant(grant)));
+        let origin = Origin::Grant {
+            claim: id,
+            worker: worker.clone(),
+            items,
+        };
+        if let Err(why) = term.push_envelope(&envelope, origin, glued) {
+            self.fail_grant(id, &worker, count, why);
+        }
+    }
+
+    /// How many leases a claim may get now; `None`: its worker has no slot.
+    fn free_slots_of(&self, term: &Term, resident: &Resident, waiter: &Waiter) -> Option<usize> {
+        let claim = &waiter.claim;
+        let max = width::to_usize(claim.max.into()).clamp(1, ITEMS_MAX);
+        let Some(slots) = claim.slots else {
+            return Some(max);
+        };
+        let held = resident.held.get(&claim.worker).map_or(0, BTreeSet::len);
+        let granting = self.granting.get(&claim.worker).copied().unwrap_or(0);
+        // What the claim itself reports as over is so before the grant: both are in one entry.
+        let is_live = |(execution, token): &&(ExecutionId, u64)| {
+            resident
+                .leases_on(execution)
+                .any(|lease| lease.fencing_token == *token)
+        };
+        let over = match waiter.reporting {
+            true => waiter.over.iter().filter(is_live).count(),
+            false => 0,
+        };
+        let slots = width::to_usize(slots.into());
+        let mut taken = held.saturating_sub(over) + width::to_usize(granting.into());
+        if taken + max > slots {
+            taken = taken.saturating_sub(self.held_by_others(term, resident, claim));
+        }
+        let free = slots.saturating_sub(taken).min(max);
+        (free > 0).then_some(free)
+    }
+
+    /// Leases under a claim's worker id that belong to another tenant's worker with the same id.
+    fn held_by_others(&self, term: &Term, resident: &Resident, claim: &Claim) -> usize {
+        let others = match claim.tenants {
+            Some(_) => BTreeSet::new(),
+            None => term
+                .shared
+                .workers
+                .lock()
+                .other_tenants(&claim.worker_key()),
+        };
+        if claim.tenants.is_none() && others.is_empty() {
+            return 0;
+        }
+        let is_foreign = |tenant: &TenantNo| match &claim.tenants {
+            Some(own) => !own.contains(tenant),
+            None => others.contains(tenant),
+        };
+        let held = resident.held.get(&claim.worker).into_iter().flatten();
+        held.filter(|(_, tenant)| is_foreign(tenant)).count()
+    }
+
+    pub(crate) fn grant_answered(
+        &mut self,
+        term: &mut Term,
+        claim: u64,
+        worker: &WorkerId,
+        items: Vec<ReadyItem>,
+        outcome: Outcome,
+    ) {
+        self.grant_landed(worker, items.len());
+        let mut granted = Vec::new();
+        let results = match outcome {
+            Outcome::Granted(results) => results,
+            _ => Vec::new(),
+        };
+        let mut results = results.into_iter();
+        let replica = Arc::clone(&term.shared.replica);
+        let resident = replica.resident();
+        let mut refused = 0;
+        for item in items {
+            let (queue, tenant) = (item.queue, item.tenant);
+            self.dirty.insert(queue);
+            self.dirty.extend(self.admission.landed(&item));
+            match results.next() {
+                Some(GrantResult::Granted(one)) => {
+                    self.dirty.extend(self.admission.granted(queue, tenant));
+                    granted.push(*one);
+                }
+                Some(GrantResult::Refused { why, .. }) => {
+                    refused += 1;
+                    let free = self.admission.refused(&resident, term.now, item, Some(why));
+                    self.dirty.extend(free);
+                }
+                None => {
+                    let free = self.admission.refused(&resident, term.now, item, None);
+                    self.dirty.extend(free);
+                }
+            }
+        }
+        drop(resident);
+        term.shared.board.add(LeaderMetric::Granted, granted.len());
+        term.shared.board.add(LeaderMetric::GrantsRefused, refused);
+        note_lateness(term, &granted);
+        let Some(waiter) = self.claims.get_mut(claim) else {
+            return;
+        };
+        waiter.granting = false;
+        self.free_slots.changed = true;
+        if granted.is_empty() {
+            self.try_again(term, claim);
+            self.rerun_deferred(term, claim);
+        } else {
+            self.finish(term, claim, granted, false);
+        }
+    }
+
+    pub(crate) fn fail_grant(
+        &mut self,
+        id: u64,
+        worker: &WorkerId,
+        count: usize,
+        why: Unavailable,
+    ) {
+        self.grant_landed(worker, count);
+        self.fail_claim(id, why);
+    }
+
+    /// Claims that repeated the request id of one that got nothing take its place.
+    fn rerun_deferred(&mut self, term: &mut Term, claim: u64) {
+        for new in self.deferred.remove(&claim).unwrap_or_default() {
+            self.claim(term, new);
+        }
+    }
+
+    fn grant_landed(&mut self, worker: &WorkerId, count: usize) {
+        if let Some(granting) = self.granting.get_mut(worker) {
+            *granting = granting.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
+            if *granting == 0 {
+                self.granting.remove(worker);
+            }
+        }
+    }
+}
+
+fn note_lateness(term: &Term, granted: &[Granted]) {
+    let now = term.shared.runtime.clock().wall();
+    for one in granted {
+        let (lease, execution) = (&one.lease, &one.execution);
+        let is_first = lease.attempt == 1 && execution.attempts.is_empty();
+        if is_first {
+            let late = lease.granted_at.since(execution.due_at);
+            term.shared.board.late(lease.queue, lease.tenant, late);
+            term.shared.board.hour.lock().start(now, late);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Keeps the heads of the ready queues in memory: applies effects to them, and prefetches more from the store.
+
+use std::sync::Arc;
+
+use crate::admission::Admission;
+use crate::figures::LeaderMetric;
+use crate::inbox::{LinePage, Message};
+use crate::leadership::claim_server::ClaimServer;
+use crate::leadership::term::Term;
+use crate::lines::page;
+use punctual_base::fault::Fault;
+use punctual_base::ids::WorkerId;
+use punctual_base::time::Timestamp;
+use punctual_model::command::outcome::Effect;
+use punctual_state::resident::Resident;
+
+/// Line pages being read at once, in jobs.
+const PAGE_JOBS: usize = 4;
+/// Lines that one job reads.
+const LINES_OF_JOB: usize = 16;
+
+impl ClaimServer {
+    /// Updates the ready queues and the free slots after a change of the state.
+    pub(crate) fn update_admission(&mut self, resident: &Resident, effect: Effect) {
+        match effect {
+            Effect::OfferReady(item) => {
+                self.dirty.insert(item.queue);
+                self.admission.offer(resident, *item);
+            }
+            Effect::WithdrawReady {
+                queue,
+                tenant,
+                priority,
+                line_at,
+                execution,
+            } => {
+                let order = (9_u8.saturating_sub(priority), line_at, execution);
+                self.admission.withdraw(queue, tenant, &order);
+            }
+            Effect::ForgetLease {
+                tenant,
+                queue,
+                execution,
+                worker,
+                concurrency_key,
+                ..
+            } => {
+                let key = concurrency_key.as_deref();
+                let freed = self.admission.freed(queue, tenant, &execution, key);
+                self.dirty.extend(freed);
+                if let Some(key) = concurrency_key {
+                    self.free_slots.freed(resident, tenant, key);
+                }
+                self.look_again_for(resident, &worker);
+            }
+            Effect::ReviewAdmission => {
+                self.dirty.extend(self.admission.review(resident));
+                self.free_slots.review(resident);
+            }
+            _ => {}
+        }
+    }
+
+    /// A worker with a bound on slots may take more now: its queues are served again.
+    fn look_again_for(&mut self, resident: &Resident, worker: &WorkerId) {
+        for id in self.claims.of_worker(worker) {
+            let Some(waiter) = self
+                .claims
+                .get(id)
+                .filter(|w| w.claim.slots.is_some() || w.shared_slots.is_some())
+            else {
+                continue;
+            };
+            self.dirty.extend(self.queues_of(resident, &waiter.claim));
+        }
+    }
+
+    /// Starts reading the lines that waiters need.
+    pub(crate) fn read_lines(&mut self, term: &Term) {
+        while self.page_jobs < PAGE_JOBS {
+            let Some(queue) = self.to_prefetch.pop_first() else {
+                return;
+            };
+            let wanted = self.admission.pages_wanted(queue, LINES_OF_JOB);
+            if wanted.is_empty() {
+                continue;
+            }
+            if self.admission.is_hungry(queue) {
+                self.to_prefetch.insert(queue);
+            }
+            self.page_jobs += 1;
+            let reading = self.queue_generation;
+            let replica = Arc::clone(&term.shared.replica);
+            term.spawn_job(move || {
+                let (view, _, _) = replica.view();
+                let read = |(tenant, wanted)| {
+                    let page = page::read(view.as_ref(), queue, tenant, &wanted)?;
+                    Ok(LinePage {
+                        queue,
+                        tenant,
+                        page,
+                    })
+                };
+                let pages: Result<Vec<LinePage>, Fault> = wanted.into_iter().map(read).collect();
+                pages.map(|pages| Message::LinePages(reading, pages))
+            });
+        }
+    }
+
+    pub(crate) fn take_line_pages(&mut self, term: &Term, reading: u64, pages: Vec<LinePage>) {
+        self.page_jobs = self.page_jobs.saturating_sub(1);
+        if reading != self.queue_generation {
+            // What became ready since it was read went to lines that are gone.
+            return;
+        }
+        let replica = Arc::clone(&term.shared.replica);
+        let resident = replica.resident();
+        for LinePage {
+            queue,
+            tenant,
+            page,
+        } in pages
+        {
+            self.dirty.insert(queue);
+            let board = &term.shared.board;
+            board.add(LeaderMetric::LineRows, page.looked);
+            self.admission.page(&resident, (queue, tenant), page);
+            if self.admission.is_hungry(queue) {
+                self.to_prefetch.insert(queue);
+            }
+        }
+    }
+
+    pub(crate) fn reload_queues(&mut self, resident: &Resident) {
+        self.admission = Admission::rebuild(resident);
+        self.free_slots.review(resident);
+        self.queue_generation += 1;
+        self.dirty.extend(resident.queues.keys().copied());
+    }
+
+    /// When a rate limit or circuit breaker admits work again.
+    pub(crate) fn next_admission(&self) -> Option<Timestamp> {
+        self.admission.next_wake()
+    }
+
+    pub(crate) fn set_queue_gauges(&self, term: &Term) {
+        let (items, lines) = self.admission.size();
+        let board = &term.shared.board;
+        board.set(LeaderMetric::LineItems, items);
+        board.set(LeaderMetric::Lines, lines);
+        board.set(LeaderMetric::ClaimsWaiting, self.claims.waiting());
+    }
+
+    /// On several threads the state may be ahead of the effects that were taken.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn check_leased(&self, term: &Term) {
+        use tokio::runtime::{Handle, RuntimeFlavor};
+        let flavor = Handle::try_current().map(|runtime| runtime.runtime_flavor());
+        if !matches!(flavor, Ok(RuntimeFlavor::MultiThread)) {
+            let resident = term.shared.replica.resident();
+            self.admission.check_leased(&resident);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Ends the leases that workers do not end themselves: expired ones, undelivered ones, and those of a worker that signs off.
+//!
+//! Workers cannot renew while the leader is stalled. So after a stall the leader first renews its leadership, which gives
+//! every lease a fresh duration, and expires nothing until that is applied.
+
+use std::sync::Arc;
+
+use crate::expiry::Expiry;
+use crate::figures::LeaderMetric;
+use crate::inbox::{LeaseName, Reply};
+use crate::leadership::Ended;
+use crate::leadership::start::office_command;
+use crate::leadership::term::{GroupReply, Origin, Term};
+use crate::proposer::Queued;
+use crate::wheel::tick_for;
+use crate::workers::LeaseScope;
+use punctual_base::ids::WorkerId;
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::Command;
+use punctual_model::command::leases::{
+    ExpireItem, ExpireLeases, ITEMS_MAX, LeaseCommand, LeaseRef, RevokeCause, RevokeLeases,
+};
+use punctual_state::resident::{LeaseKey, Resident};
+
+pub(super) struct LeaseExpiry {
+    expiry: Expiry,
+    /// Leases that ran out while leadership was being renewed.
+    expired: Vec<LeaseKey>,
+    renewing: bool,
+    renew_wanted: bool,
+}
+
+impl LeaseExpiry {
+    pub(super) fn new(now: Timestamp, resident: &Resident, tick: Millis) -> Self {
+        Self {
+            expiry: Expiry::rebuild(now, resident, tick),
+            expired: Vec::new(),
+            renewing: false,
+            renew_wanted: false,
+        }
+    }
+
+    pub(super) fn watch_lease(&mut self, key: LeaseKey, fencing_token: u64, ends_at: Timestamp) {
+        self.expiry.watch(key, fencing_token, ends_at);
+    }
+
+    pub(super) fn forget_lease(&mut self, key: &LeaseKey, fencing_token: u64) {
+        self.expiry.forget(key, fencing_token);
+    }
+
+    pub(super) fn expire(&mut self, term: &mut Term) {
+        let mut fired = self.expiry.advance(term.now);
+        if self.renewing {
+            self.expired.append(&mut fired);
+            return;
+        }
+        fired.append(&mut self.expired);
+        if fired.is_empty() {
+            return;
+        }
+        let mut over: Vec<(LeaseKey, ExpireItem)> = Vec::new();
+        let replica = Arc::clone(&term.shared.replica);
+        let resident = replica.resident();
+        for key in fired {
+            let Some(lease) = resident.leases.get(&key) else {
+                continue;
+            };
+            let ends_at = resident.lease_wakes_at(lease);
+            if ends_at > term.now {
+                self.expiry.watch(key, lease.fencing_token, ends_at);
+                continue;
+            }
+            let item = ExpireItem {
+                tenant: lease.tenant,
+                lease: LeaseRef {
+                    execution: lease.execution.clone(),
+                    attempt: lease.attempt,
+                    fencing_token: lease.fencing_token,
+                },
+                draw: term.jitter(),
+            };
+            over.push((key, item));
+        }
+        drop(resident);
+        for chunk in over.chunks(ITEMS_MAX) {
+            let items = chunk.iter().map(|(_, item)| item.clone()).collect();
+            let keys = chunk.iter().map(|(key, _)| key.clone()).collect();
+            let command = LeaseCommand::Expire(ExpireLeases { items });
+            term.push_urgent(Command::Lease(command), Origin::Expire(keys));
+        }
+    }
+
+    /// Leases that live on (renewed meanwhile) are watched again.
+    pub(super) fn expire_answered(&mut self, term: &Term, keys: Vec<LeaseKey>) {
+        let replica = Arc::clone(&term.shared.replica);
+        let resident = replica.resident();
+        for key in keys {
+            if let Some(lease) = resident.leases.get(&key) {
+                let soon = term.now.plus(Millis(50));
+                let ends_at = resident.lease_wakes_at(lease).max(soon);
+                self.expiry.watch(key, lease.fencing_token, ends_at);
+            }
+        }
+    }
+
+    pub(super) fn note_stall(&mut self) {
+        self.renew_wanted = true;
+    }
+
+    /// After a stall or a slow commit, leases get a fresh duration before any may expire.
+    pub(super) fn renew_leadership(&mut self, term: &mut Term) {
+        if !self.renew_wanted || self.renewing {
+            return;
+        }
+        self.renew_wanted = false;
+        match office_command(term.shared.settings.node) {
+            Ok(parcel) => {
+                self.renewing = true;
+                term.shared.board.add(LeaderMetric::Renewals, 1);
+                term.lanes.push_urgent(Queued {
+                    parcel,
+                    origin: Origin::Renewal,
+                    glued: false,
+                });
+            }
+            Err(why) => term.ended = Some(Ended::Unfit(why)),
+        }
+    }
+
+    /// The command that renews leadership has an outcome, or has failed.
+    pub(super) fn renewed(&mut self) {
+        self.renewing = false;
+    }
+
+    pub(super) fn reload_leases(&mut self, term: &Term, resident: &Resident) {
+        let tick = tick_for(term.shared.runtime.clock().as_ref());
+        self.expiry = Expiry::rebuild(term.now, resident, tick);
+    }
+
+    pub(super) fn has_expired_all(&self, term: &Term) -> bool {
+        self.expiry.next_at().is_none_or(|at| at > term.now) && self.expired.is_empty()
+    }
+
+    pub(super) fn next_expiry(&self) -> Option<Timestamp> {
+        self.expiry.next_at()
+    }
+
+    pub(super) fn set_lease_gauge(&self, term: &Term) {
+        term.shared
+            .board
+            .set(LeaderMetric::LeasesWatched, self.expiry.len());
+    }
+}
+
+/// Gives leases back that were granted to nobody, no attempt spent.
+pub(super) fn give_back(term: &mut Term, worker: &WorkerId, leases: &[LeaseName]) {
+    if leases.is_empty() {
+        return;
+    }
+    tracing::debug!(%worker, count = leases.len(), "the worker disconnected before it received its leases; returning the executions to the queue");
+    for command in revocations(term, RevokeCause::Undelivered, leases) {
+        term.push_urgent(command, Origin::Nobody);
+    }
+}
+
+/// Commands that end those of `leases` which live.
+fn revocations(term: &Term, cause: RevokeCause, leases: &[LeaseName]) -> Vec<Command> {
+    let resident = term.shared.replica.resident();
+    let mut items = Vec::new();
+    for (tenant, execution, token) in leases {
+        let live = resident.lease(*tenant, execution);
+        let Some(lease) = live.filter(|lease| lease.fencing_token == *token) else {
+            continue;
+        };
+        items.push(ExpireItem {
+            tenant: *tenant,
+            lease: LeaseRef {
+                execution: execution.clone(),
+                attempt: lease.attempt,
+                fencing_token: *token,
+            },
+            draw: term.jitter(),
+        });
+    }
+    let revoke = |items: &[ExpireItem]| {
+        Command::Lease(LeaseCommand::Revoke(RevokeLeases {
+            cause,
+            items: items.to_vec(),
+        }))
+    };
+    items.chunks(ITEMS_MAX).map(revoke).collect()
+}
+
+pub(super) fn sign_off(term: &mut Term, worker: &WorkerId, scope: &LeaseScope, reply: Reply<u32>) {
+    let names: Vec<LeaseName> = {
+        let resident = term.shared.replica.resident();
+        let held = resident.held.get(worker).into_iter().flatten();
+        let name = |key| {
+            let lease = resident
+                .leases
+                .get(key)
+                .filter(|lease| scope.covers(lease))?;
+            Some((lease.tenant, lease.execution.clone(), lease.fencing_token))
+        };
+        held.filter_map(name).collect()
+    };
+    let commands = revocations(term, RevokeCause::SignOff, &names);
+    if commands.is_empty() {
+        let _gone = reply.send(Ok(0));
+        return;
+    }
+    let group = term.new_group(commands.len(), GroupReply::Count(reply));
+    for (position, command) in commands.into_iter().enumerate() {
+        term.push_urgent(command, Origin::Part { group, position });
+    }
+}

@@ -1,0 +1,239 @@
+//! Periodic maintenance: retention and other sweeps, timed pauses, parked work, the label index, hosts and the feature level.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::figures::LeaderMetric;
+use crate::inbox::Message;
+use crate::label_index::LabelIndexer;
+use crate::leadership::scheduler::Scheduler;
+use crate::leadership::term::{Origin, Term};
+use crate::proposer::Queued;
+use crate::sweeps::{self, Resume, Swept};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::Command;
+use punctual_model::command::admin::AdminCommand;
+
+/// How often a raised limit lets more parked work in.
+const PROMOTE_EVERY: Duration = Duration::from_millis(100);
+/// How often the leader checks whether all members read a higher feature level.
+const LEVEL_EVERY: Duration = Duration::from_secs(1);
+/// How often the hosts of workers are written to the log, at most.
+const HOSTS_EVERY: Duration = Duration::from_millis(100);
+
+pub(super) struct Maintenance {
+    /// At most one sweep runs at a time.
+    sweeping: bool,
+    next_watermarks: Instant,
+    /// On the runtime's clock, so that history is also removed when a development clock jumps.
+    next_retention: Millis,
+    retention_resume: Option<Resume>,
+    /// When the sweep of dead letters runs next, and the key at which its grouping continues.
+    next_dead_letters: (Instant, Vec<u8>),
+    /// When the sweep of logs runs next, and where it continues.
+    next_logs: (Instant, sweeps::logs::Cursors),
+    next_pause_end: Option<Timestamp>,
+    /// Parked work may be waiting although its key has free slots, because a limit rose or the leader changed.
+    promoting: bool,
+    next_promotion: Instant,
+    label_indexer: LabelIndexer,
+    next_host_report: Instant,
+    next_level_look: Instant,
+}
+
+impl Maintenance {
+    pub(super) fn new(now: Timestamp) -> Self {
+        let begin = Instant::now();
+        Self {
+            sweeping: false,
+            next_watermarks: begin,
+            next_retention: Millis::ZERO,
+            retention_resume: None,
+            next_dead_letters: (begin, Vec::new()),
+            next_logs: (begin, sweeps::logs::Cursors::new()),
+            next_pause_end: Some(now),
+            promoting: true,
+            next_promotion: begin,
+            label_indexer: LabelIndexer::default(),
+            next_host_report: begin,
+            next_level_look: begin,
+        }
+    }
+
+    pub(super) fn run_periodic_tasks(&mut self, term: &mut Term) {
+        self.lift_pauses(term);
+        self.promote_parked(term);
+        self.index_labels(term);
+        self.report_hosts(term);
+    }
+
+    /// Lets the cluster use what a new version brings, soon after the last node runs it.
+    pub(super) fn raise_level(&mut self, term: &mut Term) {
+        let now = Instant::now();
+        if now < self.next_level_look {
+            return;
+        }
+        self.next_level_look = now + LEVEL_EVERY;
+        if let Some(parcel) = term.shared.raise_level() {
+            term.lanes.push_urgent(Queued {
+                parcel,
+                origin: Origin::Nobody,
+                glued: false,
+            });
+        }
+    }
+
+    /// A pause with an end time may have begun or changed.
+    pub(super) fn review_pauses(&mut self, term: &Term) {
+        self.next_pause_end = Some(term.now);
+    }
+
+    fn lift_pauses(&mut self, term: &mut Term) {
+        if self.next_pause_end.is_none_or(|at| at > term.now) {
+            return;
+        }
+        let (next, over) = sweeps::timed_pauses(&term.shared.replica.resident(), term.now);
+        // What is being lifted is looked at again: the command may be refused.
+        let retry = (!over.is_empty()).then(|| term.now.plus(Millis::secs(5)));
+        self.next_pause_end = match (next, retry) {
+            (Some(a), Some(b)) => Some(a.min(b)),
+            (a, b) => a.or(b),
+        };
+        for scope in over {
+            term.push_urgent(Command::Admin(sweeps::lift(scope)), Origin::Nobody);
+        }
+    }
+
+    /// A limit may have risen.
+    pub(super) fn review_parked(&mut self) {
+        self.promoting = true;
+    }
+
+    /// Promotes parked work that a raised limit lets in: apply does so in bounded steps, and this repeats them.
+    fn promote_parked(&mut self, term: &mut Term) {
+        let now = Instant::now();
+        if !self.promoting || now < self.next_promotion {
+            return;
+        }
+        self.next_promotion = now + PROMOTE_EVERY;
+        let commands = sweeps::promotions(&term.shared.replica.resident());
+        self.promoting = !commands.is_empty();
+        for command in commands {
+            term.push_urgent(Command::Admin(command), Origin::Nobody);
+        }
+    }
+
+    fn index_labels(&mut self, term: &mut Term) {
+        let now = Instant::now();
+        if !self.label_indexer.is_due(now) {
+            return;
+        }
+        let step = self
+            .label_indexer
+            .step(&term.shared.replica.resident(), now);
+        if let Some(step) = step {
+            term.push_urgent(step.into(), Origin::Nobody);
+        }
+    }
+
+    fn report_hosts(&mut self, term: &mut Term) {
+        let now = Instant::now();
+        if now < self.next_host_report {
+            return;
+        }
+        self.next_host_report = now + HOSTS_EVERY;
+        if term.shared.level() >= 3 {
+            let reports = term.shared.workers.lock().host_reports();
+            for report in reports {
+                term.push_urgent(report.into(), Origin::Hosts);
+            }
+        }
+    }
+
+    pub(super) fn sweep(&mut self, term: &Term, scheduler: &Scheduler) {
+        let now = Instant::now();
+        // Nothing is old in a cluster that nobody has used.
+        if self.sweeping || !term.time_has_begun {
+            return;
+        }
+        let replica = Arc::clone(&term.shared.replica);
+        if now >= self.next_watermarks && !scheduler.is_reading() {
+            self.next_watermarks = now + sweeps::WATERMARK_EVERY.to_duration();
+            // What was promoted may have found no worker: then others of its key may take the slot.
+            self.promoting = true;
+            self.sweeping = true;
+            let floors = scheduler.floors();
+            term.spawn_job(move || sweeps::check_watermarks(&replica, floors).map(Message::Swept));
+        } else if term.last_beat >= self.next_retention {
+            self.next_retention =
+                Millis(term.last_beat.0.saturating_add(sweeps::RETENTION_EVERY.0));
+            self.sweeping = true;
+            let resume = self.retention_resume.take();
+            let until = term.shared.clock.lock().retained_until();
+            term.spawn_job(move || {
+                sweeps::check_retention(&replica, until, resume.as_ref()).map(Message::Swept)
+            });
+        } else if now >= self.next_dead_letters.0 {
+            self.next_dead_letters.0 = now + sweeps::dead_letters::EVERY.to_duration();
+            if sweeps::dead_letters::is_needed(&replica.resident()) {
+                self.sweeping = true;
+                let from = self.next_dead_letters.1.clone();
+                term.spawn_job(move || {
+                    sweeps::dead_letters::check(&replica, from).map(Message::Swept)
+                });
+            }
+        } else if now >= self.next_logs.0 {
+            self.next_logs.0 = now + sweeps::logs::EVERY.to_duration();
+            if term.shared.level() >= 3 {
+                self.sweeping = true;
+                let cursors = std::mem::take(&mut self.next_logs.1);
+                term.spawn_job(move || sweeps::logs::check(&replica, cursors).map(Message::Swept));
+            }
+        }
+    }
+
+    pub(super) fn take_sweep(&mut self, term: &mut Term, swept: Swept) {
+        self.sweeping = false;
+        let mut removed = Some(swept.removed);
+        for command in swept.commands {
+            let origin = match &command {
+                AdminCommand::AdvanceRetention(_) => {
+                    Origin::Removal(removed.take().unwrap_or_default())
+                }
+                _ => Origin::Nobody,
+            };
+            term.push_urgent(Command::Admin(command), origin);
+        }
+        if let Some(next) = swept.dead_letters {
+            self.next_dead_letters = (
+                tokio::time::Instant::now() + next.pause.to_duration(),
+                next.from,
+            );
+        }
+        if let Some((pause, cursors)) = swept.logs {
+            self.next_logs = (tokio::time::Instant::now() + pause.to_duration(), cursors);
+        }
+        if swept.retention {
+            let backlog = punctual_base::width::to_usize(swept.backlog.0);
+            term.shared.board.set(LeaderMetric::PruningBacklog, backlog);
+            self.retention_resume = swept.resume;
+            if self.retention_resume.is_some() {
+                self.next_retention = term.last_beat;
+            }
+        }
+    }
+
+    pub(super) fn has_swept(&self, term: &Term) -> bool {
+        !term.time_has_begun || (!self.sweeping && self.next_retention > term.last_beat)
+    }
+
+    pub(super) fn next_pause_end(&self) -> Option<Timestamp> {
+        self.next_pause_end
+    }
+
+    pub(super) fn next_index_step(&self) -> Option<Instant> {
+        self.label_indexer.next_look()
+    }
+}

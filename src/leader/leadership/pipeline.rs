@@ -1,0 +1,113 @@
+//! Combines queued commands into log entries, proposes them to Raft, and returns the results in log order.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::leadership::term::{Origin, Term};
+use crate::leadership::{STALL, elapsed_since};
+use crate::proposer::Queued;
+use punctual_model::command::codec::{self, Frame};
+use punctual_raft::{Committed, ProposeError};
+
+/// An entry that was proposed and is not applied yet.
+pub(super) struct Proposal {
+    future: BoxFuture<'static, Result<Committed, ProposeError>>,
+    pub(super) entry: Vec<Queued<Origin>>,
+    since: Instant,
+}
+
+pub(super) struct Pipeline {
+    in_flight: VecDeque<Proposal>,
+    /// Nothing is proposed before this time, because the log was full.
+    hold_until: Option<Instant>,
+    last_commit: Instant,
+}
+
+impl Pipeline {
+    pub(super) fn new() -> Self {
+        Self {
+            in_flight: VecDeque::new(),
+            hold_until: None,
+            last_commit: Instant::now(),
+        }
+    }
+
+    /// Proposes entries while some are ripe.
+    pub(super) fn propose(&mut self, term: &mut Term) {
+        let waiting = term.lanes.len();
+        if term.lanes.gathering.holds(waiting)
+            || self.hold_until.is_some_and(|until| Instant::now() < until)
+        {
+            return;
+        }
+        self.hold_until = None;
+        let max = term.shared.settings.in_flight_max.max(1);
+        while term.ended.is_none() && term.lanes.is_ripe(self.in_flight.len(), max) {
+            let entry = term.lanes.compose();
+            let frames: Vec<&Frame> = entry.iter().map(|q| &q.parcel.frame).collect();
+            let batch = codec::join(term.stamp_of(&entry), term.number, &frames);
+            let future = term.shared.consensus.propose(term.number, batch);
+            self.in_flight.push_back(Proposal {
+                future,
+                entry,
+                since: Instant::now(),
+            });
+        }
+    }
+
+    /// Resolves when the first entry under way has an answer. The answer stays with the entry.
+    pub(super) async fn first_answer(&mut self) {
+        let Some(flight) = self.in_flight.front_mut() else {
+            return std::future::pending().await;
+        };
+        let result = (&mut flight.future).await;
+        flight.future = Box::pin(std::future::ready(result));
+    }
+
+    /// Removes the oldest proposal if Raft has responded to it.
+    pub(super) fn pop_answered(&mut self) -> Option<(Proposal, Result<Committed, ProposeError>)> {
+        let result = self.poll_first()?;
+        Some((self.in_flight.pop_front()?, result))
+    }
+
+    fn poll_first(&mut self) -> Option<Result<Committed, ProposeError>> {
+        let flight = self.in_flight.front_mut()?;
+        let waker = futures::task::noop_waker_ref();
+        let mut context = std::task::Context::from_waker(waker);
+        match Pin::new(&mut flight.future).poll(&mut context) {
+            Poll::Ready(result) => Some(result),
+            Poll::Pending => None,
+        }
+    }
+
+    /// Whether this commit counts as a stall. Commits that each take long but follow each other closely do not.
+    pub(super) fn was_slow(&mut self, proposal: &Proposal) -> bool {
+        let since = proposal.since.max(self.last_commit);
+        self.last_commit = Instant::now();
+        elapsed_since(since) > STALL
+    }
+
+    /// The log is full, so the commands are queued again.
+    pub(super) fn retry_later(&mut self, term: &mut Term, entry: Vec<Queued<Origin>>) {
+        term.lanes.put_back(entry);
+        self.hold_until = Some(Instant::now() + Duration::from_millis(5));
+    }
+
+    pub(super) fn abandon(&mut self) -> VecDeque<Proposal> {
+        std::mem::take(&mut self.in_flight)
+    }
+
+    /// The number of entries that are proposed and not yet applied.
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    pub(super) fn hold_until(&self) -> Option<Instant> {
+        self.hold_until
+    }
+}

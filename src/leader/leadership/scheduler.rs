@@ -1,0 +1,220 @@
+//! Fires what is due: reads timers ahead into the timing wheel, plans due schedules, and proposes the commands.
+
+use std::sync::Arc;
+
+use crate::Unavailable;
+use crate::due_index::{DueIndex, Page, Scan};
+use crate::figures::LeaderMetric;
+use crate::firing::{self, Firing, Plotted, Task};
+use crate::inbox::{Message, Reply};
+use crate::leadership::term::{Origin, Term};
+use crate::proposer::Queued;
+use punctual_base::ids::{ScheduleId, TenantNo};
+use punctual_base::time::{Millis, Timestamp};
+use punctual_model::command::executions::ProcessDue;
+use punctual_model::command::outcome::Outcome;
+use punctual_model::due::{DueEntry, Level};
+use punctual_state::resident::Resident;
+
+/// Plan jobs at once.
+const PLAN_JOBS: usize = 2;
+
+pub(super) struct Scheduler {
+    due: DueIndex,
+    /// Ranges of timers that are still to be read from the store.
+    scans: Vec<Scan>,
+    reading: bool,
+    firing: Firing,
+    plan_jobs: usize,
+}
+
+impl Scheduler {
+    pub(super) fn new(now: Timestamp, resident: &Resident, tick: Millis) -> Self {
+        Self {
+            due: DueIndex::new(now, resident.cluster.due_from, tick),
+            scans: Vec::new(),
+            reading: false,
+            firing: Firing::default(),
+            plan_jobs: 0,
+        }
+    }
+
+    /// Takes the timers that are due, and proposes the commands that need no planning.
+    pub(super) fn advance(&mut self, term: &mut Term) {
+        for entry in self.due.advance(term.now) {
+            if let Err(entry) = self.firing.push(entry) {
+                tracing::error!(
+                    id = entry.id,
+                    "ignoring a stored timer that belongs to no schedule or execution; check the data with `punctual store verify`"
+                );
+                self.due.done(&entry);
+            }
+        }
+        self.process_due(term);
+    }
+
+    fn process_due(&mut self, term: &mut Term) {
+        while let Some(items) = self.firing.next_items() {
+            let command = ProcessDue {
+                items: items.iter().map(|e| (**e).clone()).collect(),
+            };
+            term.push_urgent(command.into(), Origin::Due(items));
+        }
+    }
+
+    pub(super) fn plan_schedules(&mut self, term: &Term) {
+        while self.plan_jobs < PLAN_JOBS {
+            let tasks = self.firing.next_tasks();
+            if tasks.is_empty() {
+                return;
+            }
+            self.plan_jobs += 1;
+            let replica = Arc::clone(&term.shared.replica);
+            let rules = Arc::clone(&term.shared.rules);
+            let now = term.now;
+            term.spawn_job(move || {
+                firing::plot(&replica, &rules, now, tasks).map(Message::Planned)
+            });
+        }
+    }
+
+    pub(super) fn take_planned(&mut self, term: &mut Term, plotted: Vec<Plotted>) {
+        self.plan_jobs = self.plan_jobs.saturating_sub(1);
+        for one in plotted {
+            self.queue_firing(term, one);
+        }
+    }
+
+    /// A schedule was planned.
+    fn queue_firing(&mut self, term: &mut Term, plotted: Plotted) {
+        let Plotted { task, parcel } = plotted;
+        match parcel {
+            Some(parcel) => term.lanes.push_urgent(Queued {
+                parcel,
+                origin: Origin::Fire(task),
+                glued: false,
+            }),
+            None => {
+                for entry in self.firing.decided(task, false) {
+                    self.due.done(&entry);
+                }
+            }
+        }
+    }
+
+    pub(super) fn due_answered(&mut self, term: &Term, items: &[Arc<DueEntry>], outcome: &Outcome) {
+        self.firing.items_done(items);
+        for entry in items {
+            self.due.done(entry);
+        }
+        if let Outcome::Processed { done } = outcome {
+            term.shared
+                .board
+                .add(LeaderMetric::Processed, *done as usize);
+        }
+    }
+
+    pub(super) fn fire_answered(&mut self, term: &Term, task: Task, outcome: &Outcome) {
+        if let Outcome::Fired { created, .. } = outcome {
+            term.shared.board.add(LeaderMetric::Fired, created.len());
+        }
+        if matches!(outcome, Outcome::Refused(_)) {
+            term.shared.board.add(LeaderMetric::Superseded, 1);
+        }
+        for entry in self.firing.decided(task, true) {
+            self.due.done(&entry);
+        }
+    }
+
+    pub(super) fn arm(&mut self, entry: DueEntry) {
+        self.due.arm(entry);
+    }
+
+    pub(super) fn disarm(&mut self, entry: &DueEntry) {
+        self.due.disarm(entry);
+    }
+
+    pub(super) fn read_ahead(&mut self, term: &Term) {
+        if self.reading {
+            return;
+        }
+        if self.scans.is_empty() && self.due.is_low(term.now) {
+            self.scans = self.due.begin_fill(term.now);
+            // The nearest level first.
+            self.scans.reverse();
+        }
+        if self.scans.is_empty() {
+            self.scans.extend(self.due.begin_refill());
+        }
+        let Some(scan) = self.scans.pop() else {
+            return;
+        };
+        self.reading = true;
+        let replica = Arc::clone(&term.shared.replica);
+        term.spawn_job(move || {
+            let (view, _, _) = replica.view();
+            scan.read(view.as_ref()).map(Message::DuePage)
+        });
+    }
+
+    pub(super) fn take_due_page(&mut self, page: Page) {
+        self.reading = false;
+        let last = page.entries.last().map(|e| e.key.at);
+        for entry in page.entries {
+            self.due.arm(entry);
+        }
+        let rest = page.rest.filter(|rest| !self.due.is_spilled(rest, last));
+        self.scans.extend(rest);
+    }
+
+    pub(super) fn reload_timers(&mut self, resident: &Resident) {
+        self.due.distrust(resident.cluster.due_from);
+        self.scans.clear();
+    }
+
+    /// Responds when everything that is due for the schedule has fired.
+    pub(super) fn settle(&mut self, tenant: TenantNo, schedule: ScheduleId, reply: Reply<()>) {
+        self.firing.settle((tenant, schedule), reply);
+    }
+
+    pub(super) fn reject_waiting(&mut self, why: &Unavailable) {
+        for reply in self.firing.drain_settlers() {
+            let _gone = reply.send(Err(why.clone()));
+        }
+    }
+
+    /// Whether timers are being read from the store.
+    pub(super) fn is_reading(&self) -> bool {
+        self.reading || !self.scans.is_empty()
+    }
+
+    /// Whether everything that is due has been read, planned and applied.
+    pub(super) fn has_fired_all(&self, term: &Term) -> bool {
+        !self.is_reading()
+            && !self.due.is_low(term.now)
+            && self.due.spill_count() == 0
+            && self.due.next_at().is_none_or(|at| at > term.now)
+            && self.firing.is_idle()
+            && self.plan_jobs == 0
+    }
+
+    pub(super) fn floors(&self) -> [Timestamp; Level::ALL.len()] {
+        Level::ALL.map(|level| self.due.floor(level))
+    }
+
+    pub(super) fn backlog(&self) -> usize {
+        self.firing.backlog()
+    }
+
+    pub(super) fn next_due(&self) -> Option<Timestamp> {
+        self.due.next_at()
+    }
+
+    pub(super) fn set_timer_gauges(&self, term: &Term) {
+        let board = &term.shared.board;
+        *board.oldest_due.lock() = self.due.oldest_occurrence();
+        board.set(LeaderMetric::DueHeld, self.due.len());
+        board.set(LeaderMetric::DueSpilled, self.due.spill_count());
+        board.set(LeaderMetric::DueBacklog, self.firing.backlog());
+    }
+}
