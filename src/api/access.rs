@@ -2,17 +2,17 @@
 //!
 //! Purpose: a bearer token becomes a set of [`Rights`] in one function ([`Api::rights_of`]), and `dispatch` holds each call
 //! against them by the columns of the table of calls ([`judge`]), and the execution or schedule that a path names
-//! ([`Api::check_named`]). Handlers ask [`Rights`] only about what a call names in its body, and narrow lists to what the
-//! caller reaches. Callers: `dispatch`, handlers, `node` ([`Api::tend_access`]).
+//! (`check_named`). Handlers ask [`Rights`] only about what a call names in its body, and narrow lists to what the
+//! caller reaches. Callers: `dispatch`, handlers, `node` (`tend_access`).
 //! Invariants:
 //! 1. A secret is hashed where it arrives. Between nodes only the hash travels, on a connection of the peers' own, and the
 //!    leader judges again.
 //! 2. A row that says nothing of rights is for admins.
 //! 3. What a token does not reach is answered as if it were not there, whether it is or not.
 
-mod first;
-mod notes;
-mod reach;
+pub mod first;
+pub mod notes;
+pub mod reach;
 
 pub use first::{FirstToken, new_secret};
 pub(crate) use notes::{Notes, PATH as NOTES_PATH};
@@ -183,6 +183,13 @@ pub struct Rights {
 }
 
 impl Rights {
+    /// Whether the token was granted collections of the control plane.
+    pub(crate) fn has_grants(&self) -> bool {
+        self.token
+            .as_ref()
+            .is_some_and(|token| !token.spec.collections.is_empty())
+    }
+
     /// Everything, for somebody without a name.
     #[must_use]
     pub const fn everything() -> Self {
@@ -315,13 +322,12 @@ pub fn judge(rights: &Rights, route: &Route, call: &Call) -> Result<(), Error> {
         );
         return Err(Error::new(Code::Forbidden, detail));
     }
-    let takes_grants = || crate::control::grants::is_open(route);
     if route.is_about_all()
         && right > Right::Known
         && !rights.is_whole()
-        && !(takes_grants() && rights.has_grants())
+        && !(route.takes_grants && rights.has_grants())
     {
-        let detail = match takes_grants() {
+        let detail = match route.takes_grants {
             true => {
                 "a token that is limited to some tenants or queues cannot manage manifests unless it names a collection; create one with --for-collection"
             }
@@ -400,7 +406,7 @@ impl Api {
             None => Ok(Credential::None),
         };
         if let (Err(error), Some(route)) = (&found, guarded) {
-            self.note_denial(route, &Actor::Anonymous, error.code);
+            notes::note_denial(self, route, &Actor::Anonymous, error.code);
         }
         found
     }
@@ -434,10 +440,10 @@ impl Api {
             judge(&call.rights, route, call)
         });
         match &judged {
-            Ok(()) => self.note_use(&call.rights),
+            Ok(()) => notes::note_use(self, &call.rights),
             // Who passes a call on has noted it.
             Err(_) if origin == Origin::Peer => {}
-            Err(error) => self.note_denial(route, &call.actor, error.code),
+            Err(error) => notes::note_denial(self, route, &call.actor, error.code),
         }
         judged
     }
@@ -447,7 +453,7 @@ impl Api {
         let is_denial =
             |error: &&Error| matches!(error.code, Code::Forbidden | Code::QueueNotAllowed);
         if let (Actor::Named(_), Some(error)) = (actor, result.as_ref().err().filter(is_denial)) {
-            self.note_denial(route, actor, error.code);
+            notes::note_denial(self, route, actor, error.code);
         }
     }
 
@@ -492,6 +498,27 @@ impl Api {
             _ => Ok(()),
         }
     }
+}
+
+/// Messages quote logs, so a token must not send them anywhere unless it may read them.
+pub(crate) fn may_define(rights: &Rights) -> Result<(), Error> {
+    let detail = "a channel receives the errors and logs of jobs, so defining one needs a token that may see payloads";
+    match rights.sees_payloads() {
+        true => Ok(()),
+        false => Err(Error::new(Code::Forbidden, detail)),
+    }
+}
+
+/// Who authors or approves. A token chooses the names of those that it mints, so they count as itself.
+pub(crate) fn person(call: &Call) -> String {
+    let parent = call
+        .rights
+        .token
+        .as_ref()
+        .and_then(|token| token.spec.parent.as_ref());
+    parent
+        .map_or(call.actor.as_str(), |parent| parent.as_str())
+        .to_owned()
 }
 
 #[cfg(test)]

@@ -15,17 +15,17 @@ pub(crate) mod grants;
 pub(crate) mod health;
 pub mod inherited;
 pub mod manifest;
-mod native;
+pub(crate) mod native;
 pub(crate) mod planning;
 pub(crate) mod policy;
 mod provider;
 mod quota;
 pub(crate) mod repairs;
-mod reporting;
+pub(crate) mod reporting;
 mod retrying;
 mod rollout;
 mod runs;
-mod scanning;
+pub(crate) mod scanning;
 pub mod schema;
 pub(crate) mod shown;
 pub(crate) mod summary;
@@ -34,22 +34,11 @@ use std::sync::Arc;
 
 use crate::access::{Right, Rights};
 use crate::call::Call;
+use crate::handlers::{plans, providers, resources};
 use crate::problem::{Code, Error};
-use punctual_model::command::control::{ForceWrite, ObjectWrite};
-use punctual_model::command::{Actor, Command};
+use crate::routes::Route;
+use punctual_model::command::Actor;
 use punctual_model::control::ResourceKind;
-
-/// Who authors or approves. A token chooses the names of those that it mints, so they count as itself.
-pub(crate) fn person(call: &Call) -> String {
-    let parent = call
-        .rights
-        .token
-        .as_ref()
-        .and_then(|token| token.spec.parent.as_ref());
-    parent
-        .map_or(call.actor.as_str(), |parent| parent.as_str())
-        .to_owned()
-}
 
 /// `call`, for a decision that the cluster makes itself while it handles that request.
 fn as_leader(call: &Call) -> Call {
@@ -76,7 +65,7 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
             ResourceKind::Schedule => (Right::Produce, "producer"),
             ResourceKind::Queue | ResourceKind::Calendar => (Right::Operate, "operator"),
             ResourceKind::Channel => {
-                crate::handlers::channels::may_define(&call.rights)?;
+                crate::access::may_define(&call.rights)?;
                 (Right::Operate, "operator")
             }
             ResourceKind::Tenant | ResourceKind::Policy | ResourceKind::Provider => {
@@ -94,17 +83,34 @@ fn may_change(call: &Call, kinds: &[ResourceKind]) -> Result<(), Error> {
     Ok(())
 }
 
-/// `command`, past the guard of managed objects if the call says `force`.
-pub(crate) fn forced(call: &Call, command: Command) -> Result<Command, Error> {
-    if !call.flag("force")? {
-        return Ok(command);
+/// Calls that edit what a manifest may manage.
+const EDITS: &[&str] = &[
+    "putSchedule",
+    "patchSchedule",
+    "deleteSchedule",
+    "putQueue",
+    "deleteQueue",
+    "putTenant",
+    "putCalendar",
+    "deleteCalendar",
+    "putChannel",
+    "deleteChannel",
+    "putTenantNotify",
+    "putQueueNotify",
+];
+
+/// Adds the parameter `force` to a route that edits objects which a manifest may manage.
+pub(crate) fn with_force(route: Route) -> Route {
+    let about = "For admins: changes the object even if a manifest manages it, and records the change as drift. Without it, the response is 409 `managed_by_manifest`.";
+    match EDITS.contains(&route.id) {
+        true => route.param("force", "boolean", about),
+        false => route,
     }
-    match ObjectWrite::of(&command) {
-        None => Ok(command),
-        Some(write) if call.rights.may(Right::Administer) => Ok(ForceWrite { write }.into()),
-        Some(_) => Err(Error::new(
-            Code::Forbidden,
-            "force bypasses policies and approvals, so it needs a token with the role admin",
-        )),
-    }
+}
+
+/// The endpoints of the control plane.
+#[must_use]
+pub(crate) fn routes() -> Vec<Route> {
+    let all = [plans::routes(), resources::routes(), providers::routes()];
+    all.into_iter().flatten().map(grants::guarded).collect()
 }

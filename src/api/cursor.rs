@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 
 use bincode::Options;
+use serde::Serialize;
 
 use crate::call::Call;
 use crate::defaults;
-use crate::problem::{Code, Error};
+use crate::problem::{Code, Error, unwritable};
+use crate::reply::Reply;
 use punctual_base::framing::bincode;
 use punctual_base::width;
 use punctual_state::reader::lists::Size;
-use punctual_wire::limits;
+use punctual_wire::{Json, Page, limits};
 
 /// Query parameters that belong to no filter.
 const NO_FILTER: &[&str] = &["page_size", "cursor", "view", "consistency", "min_index"];
@@ -164,10 +166,42 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
     first
 }
 
+/// A page of what is held in memory, in the order of its names. It ends at a number of bytes too: a name may carry a few
+/// bytes or a thousand weights.
+pub(crate) fn page_of<K: AsRef<str>, T: Serialize>(
+    query: &ListQuery,
+    all: impl Iterator<Item = (K, T)>,
+) -> Result<Reply, Error> {
+    let start = query
+        .position
+        .as_deref()
+        .and_then(|p| std::str::from_utf8(p).ok())
+        .map(str::to_owned);
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut last: Option<Vec<u8>> = None;
+    for (name, item) in all {
+        if start.as_deref().is_some_and(|start| name.as_ref() <= start) {
+            continue;
+        }
+        let item = Json::from_value(&item).map_err(|error| unwritable(&error))?;
+        bytes += item.text().len();
+        let is_full = items.len() >= query.page_size || bytes > limits::PAGE_BYTES.longest();
+        if is_full && !items.is_empty() {
+            let next_cursor = query.next(last);
+            return Reply::json(200, &Page { items, next_cursor });
+        }
+        last = Some(name.as_ref().as_bytes().to_vec());
+        items.push(item);
+    }
+    let next_cursor = None;
+    Reply::json(200, &Page { items, next_cursor })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::call::{Request, parse_query};
+    use crate::call::Request;
+    use crate::query::parse_query;
     use punctual_model::command::Actor;
 
     fn call(path: &str, query: &str) -> Call {

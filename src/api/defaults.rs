@@ -17,7 +17,8 @@ use punctual_model::policy::{MisfirePolicy, OverlapPolicy, RetryPolicy};
 use punctual_model::schedule::ScheduleSpec;
 use punctual_model::tenant::TenantSpec;
 use punctual_state::history;
-use punctual_wire::{self as wire, Span, limits};
+use punctual_wire::limits::{self, Bound};
+use punctual_wire::{self as wire, Span};
 
 /// How long a token that another one minted holds.
 pub(crate) const MINTED_LIFE_MS: u64 = 12 * 3_600_000;
@@ -90,7 +91,7 @@ pub(crate) fn served() -> BTreeMap<String, wire::Json> {
     all.push(("OverlapPolicy", json!({"buffer": OVERLAP_BUFFER})));
     all.push(("Notify", json!({"kind": NOTICE_KIND})));
     all.push(("query", json!({"hold": Span(TENANT_HOLD)})));
-    for (name, _, default) in crate::openapi::fields::PARAMS {
+    for (name, _, default) in PARAMS {
         all.push(("query", json!({*name: default})));
     }
     let mut served = BTreeMap::new();
@@ -204,3 +205,18 @@ fn calls() -> Vec<(&'static str, Value)> {
         ("RevokeItem", json!({"tenant": tenant.as_str()})),
     ]
 }
+
+/// Query parameters that are numbers: name, row and default.
+pub(crate) const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
+    ("count", &limits::PREVIEW_COUNT, Some(OCCURRENCES as u64)),
+    (
+        "minutes",
+        &limits::FORECAST_MINUTES,
+        Some(limits::FORECAST_MINUTES.max),
+    ),
+    ("min_index", &limits::LIMIT_VALUE, None),
+    ("from_index", &limits::LIMIT_VALUE, None),
+    ("page_size", &limits::PAGE_SIZE, Some(PAGE_SIZE)),
+    ("tail_bytes", &limits::LIMIT_VALUE, None),
+    ("wait_ms", &limits::WAIT_MS, Some(READ_WAIT_MS)),
+];

@@ -17,10 +17,12 @@ use std::time::Duration;
 
 use crate::Api;
 use crate::access::Rights;
-use crate::call::{Call, Request, parse_query};
-use crate::forward;
+use crate::access::reach::check_named;
+use crate::call::{Call, Request};
+use crate::forward::{self, with_leader_id};
 use crate::offload::{Caller, is_expensive};
 use crate::problem::{Code, Error};
+use crate::query::parse_query;
 use crate::reply::Reply;
 use crate::routes::{Access, Matched, Route};
 use punctual_base::time::Millis;
@@ -252,7 +254,7 @@ impl Api {
     }
 
     async fn handle(self: &Arc<Self>, route: &Route, call: Call) -> Result<Reply, Error> {
-        self.check_named(route, &call)?;
+        check_named(self, route, &call)?;
         let mut handling = (route.handler)(Arc::clone(self), call);
         if let Some(corrections) = self.leader.corrections() {
             let mut plain = handling;
@@ -376,7 +378,11 @@ impl Api {
             Some(url) if !url.is_empty() => url.to_owned(),
             _ => leader.to_string(),
         };
-        Ok(self.with_leader_id(reply.with("x-leader", name), status.term))
+        Ok(with_leader_id(
+            self,
+            reply.with("x-leader", name),
+            status.term,
+        ))
     }
 
     fn no_leader(&self) -> Error {

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::Api;
+use crate::access::notes::take_notes;
 use crate::access::{self, Credential};
 use crate::call::Request;
 use crate::dispatch::Origin;
@@ -158,7 +159,7 @@ impl ForwardHandler for Forwarded {
             let place = headers.iter().position(|(name, _)| name == CREDENTIAL);
             let credential = place.map(|place| headers.swap_remove(place).1);
             if message.path == access::NOTES_PATH {
-                return encode_reply(&api.take_notes(&Bytes::from(message.body)).await);
+                return encode_reply(&take_notes(&api, &Bytes::from(message.body)).await);
             }
             let request = Request {
                 method: message.method,
@@ -175,19 +176,17 @@ impl ForwardHandler for Forwarded {
     }
 }
 
-impl Api {
-    /// Adds `X-Leader-Id`, which differs between clusters and between terms, unless the cluster has no id yet.
-    ///
-    /// Behind a proxy or a tunnel, the address in `X-Leader` may lead to another cluster. A forwarded response and the leader's
-    /// own `/readyz` carry the same value, so a client can check the address before it sends its token there.
-    pub(crate) fn with_leader_id(&self, reply: Reply, term: u64) -> Reply {
-        let cluster = self.replica.resident().cluster.id;
-        if cluster == 0 {
-            return reply;
-        }
-        let id = fingerprint(format!("leader {cluster} {term}").as_bytes());
-        reply.with("x-leader-id", format!("{id:016x}"))
+/// Adds `X-Leader-Id`, which differs between clusters and between terms, unless the cluster has no id yet.
+///
+/// Behind a proxy or a tunnel, the address in `X-Leader` may lead to another cluster. A forwarded response and the leader's
+/// own `/readyz` carry the same value, so a client can check the address before it sends its token there.
+pub(crate) fn with_leader_id(api: &Api, reply: Reply, term: u64) -> Reply {
+    let cluster = api.replica.resident().cluster.id;
+    if cluster == 0 {
+        return reply;
     }
+    let id = fingerprint(format!("leader {cluster} {term}").as_bytes());
+    reply.with("x-leader-id", format!("{id:016x}"))
 }
 
 #[cfg(test)]

@@ -68,162 +68,162 @@ pub trait HttpWorker: Send + Sync {
     }
 }
 
-impl Api {
-    /// Registers the node's HTTP worker, once; `None`: the configuration turns it off.
-    pub fn set_http_worker(&self, worker: Option<Arc<dyn HttpWorker>>) {
-        let _set_once = self.http_worker.set(worker);
-    }
+/// Registers the node's HTTP worker, once; `None`: the configuration turns it off.
+pub fn set_http_worker(api: &Api, worker: Option<Arc<dyn HttpWorker>>) {
+    let _set_once = api.http_worker.set(worker);
+}
 
-    /// Whether the node's HTTP worker runs; `None`: the node is not meant to have one.
-    pub(crate) fn http_worker_runs(&self) -> Option<bool> {
-        Some(self.http_worker.get()?.as_ref()?.is_running())
-    }
+/// Whether the node's HTTP worker runs; `None`: the node is not meant to have one.
+pub(crate) fn http_worker_runs(api: &Api) -> Option<bool> {
+    Some(api.http_worker.get()?.as_ref()?.is_running())
+}
 
-    /// Warnings about the HTTP job and the notifications of a schedule.
-    pub(crate) fn delivery_warnings(&self, tenant: &str, template: &JobTemplate) -> Vec<Warning> {
-        let mut warnings = match http_call::shown(template) {
-            Some(call) => self.request_warnings(tenant, "http", &call),
-            None => Vec::from_iter(lacks_request(template)),
-        };
-        warnings.extend(self.notification_warnings(tenant, template.notify.as_ref()));
-        warnings
-    }
+/// Warnings about the HTTP job and the notifications of a schedule.
+pub(crate) fn delivery_warnings(api: &Api, tenant: &str, template: &JobTemplate) -> Vec<Warning> {
+    let mut warnings = match http_call::shown(template) {
+        Some(call) => request_warnings(api, tenant, "http", &call),
+        None => Vec::from_iter(lacks_request(template)),
+    };
+    warnings.extend(notification_warnings(api, tenant, template.notify.as_ref()));
+    warnings
+}
 
-    /// The same for a submission or schedule as it was sent.
-    pub(crate) fn warnings_about(&self, tenant: &str, requests: &Requests) -> Vec<Warning> {
-        let notification = requests
-            .notify
-            .as_ref()
-            .and_then(|notify| notify.http.as_ref());
-        let fields = [
-            ("http", requests.http.as_ref()),
-            ("notify.http", notification),
-        ]
-        .into_iter();
-        let warnings =
-            fields.filter_map(|(field, call)| Some(self.request_warnings(tenant, field, call?)));
-        let channels = requests.notify.iter().flat_map(wire::Notify::channels);
-        let missing = self.missing_channels(tenant, channels);
-        warnings.flatten().chain(missing).collect()
-    }
+/// The same for a submission or schedule as it was sent.
+pub(crate) fn warnings_about(api: &Api, tenant: &str, requests: &Requests) -> Vec<Warning> {
+    let notification = requests
+        .notify
+        .as_ref()
+        .and_then(|notify| notify.http.as_ref());
+    let fields = [
+        ("http", requests.http.as_ref()),
+        ("notify.http", notification),
+    ]
+    .into_iter();
+    let warnings =
+        fields.filter_map(|(field, call)| Some(request_warnings(api, tenant, field, call?)));
+    let channels = requests.notify.iter().flat_map(wire::Notify::channels);
+    let missing = missing_channels(api, tenant, channels);
+    warnings.flatten().chain(missing).collect()
+}
 
-    /// The same for the items of a batch or plan, each with its tenant and the name that starts its warnings.
-    pub(crate) fn warnings_about_items<'a, N: Display>(
-        &self,
-        items: impl Iterator<Item = (&'a str, N, Requests)>,
-    ) -> Vec<Warning> {
-        let with_requests =
-            items.filter(|(_, _, item)| item.http.is_some() || item.notify.is_some());
-        let mut all = Vec::new();
-        for (tenant, name, requests) in with_requests.take(CHECKED_ITEMS_MAX) {
-            for mut warning in self.warnings_about(tenant, &requests) {
-                warning.detail = format!("{name}: {}", warning.detail);
-                all.push(warning);
+/// The same for the items of a batch or plan, each with its tenant and the name that starts its warnings.
+pub(crate) fn warnings_about_items<'a, N: Display>(
+    api: &Api,
+    items: impl Iterator<Item = (&'a str, N, Requests)>,
+) -> Vec<Warning> {
+    let with_requests = items.filter(|(_, _, item)| item.http.is_some() || item.notify.is_some());
+    let mut all = Vec::new();
+    for (tenant, name, requests) in with_requests.take(CHECKED_ITEMS_MAX) {
+        for mut warning in warnings_about(api, tenant, &requests) {
+            warning.detail = format!("{name}: {}", warning.detail);
+            all.push(warning);
+        }
+    }
+    all
+}
+
+/// The same for the schedules that a plan puts on this cluster.
+pub(crate) fn manifest_warnings(api: &Api, manifests: &[wire::Manifest]) -> Vec<Warning> {
+    let is_own =
+        |m: &&wire::Manifest| m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none();
+    let mut warnings = warnings_about_items(
+        api,
+        manifests.iter().filter(is_own).filter_map(|manifest| {
+            let tenant = manifest
+                .name
+                .split_once('/')
+                .map_or("default", |(tenant, _)| tenant);
+            let spec = Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
+            Some((tenant, &manifest.name, spec.parse().ok()?))
+        }),
+    );
+    // The same plan may create the channel.
+    for (kind, name) in manifests.iter().filter_map(wire::Manifest::resource) {
+        if kind == punctual_model::control::ResourceKind::Channel {
+            let missing = missing_channel(name).detail;
+            warnings.retain(|warning| !warning.detail.ends_with(&missing));
+        }
+    }
+    warnings
+}
+
+/// Warnings about notifications that are sent over HTTP or to channels.
+pub(crate) fn notification_warnings(
+    api: &Api,
+    tenant: &str,
+    notify: Option<&Notify>,
+) -> Vec<Warning> {
+    let call = notify.and_then(|notify| notify::shown(notify, false).http);
+    let mut warnings = call.map_or_else(Vec::new, |call| {
+        request_warnings(api, tenant, "notify.http", &call)
+    });
+    let channels = notify.into_iter().flat_map(|notify| &notify.channels);
+    warnings.extend(missing_channels(
+        api,
+        tenant,
+        channels.map(ChannelId::as_str),
+    ));
+    warnings
+}
+
+/// Takes the lock on the state only if there are names, and must not be called with that lock held.
+fn missing_channels<'a>(
+    api: &Api,
+    tenant: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Vec<Warning> {
+    let is_missing = |name: &&str| {
+        let ids = TenantId::new(tenant).ok().zip(ChannelId::new(name).ok());
+        ids.is_some_and(|(tenant, id)| api.replica.resident().channel(&tenant, &id).is_none())
+    };
+    let missing = names.filter(is_missing);
+    missing
+        .map(|name| missing_channel(&format!("{tenant}/{name}")))
+        .collect()
+}
+
+/// Why this node could not deliver to a channel.
+pub(crate) fn channel_warnings(api: &Api, tenant: &str, channel: &wire::Channel) -> Vec<Warning> {
+    match api.http_worker.get() {
+        Some(Some(worker)) => worker.check_channel(tenant, channel),
+        Some(None) if lacks_channel_senders(api) => vec![Warning {
+            code: "no_http_worker".to_owned(),
+            detail: "no node sends notifications to channels; set http_calls.enabled = true"
+                .to_owned(),
+        }],
+        _ => Vec::new(),
+    }
+}
+
+/// Whether the leader knows that no node delivers to channels.
+pub(crate) fn lacks_channel_senders(api: &Api) -> bool {
+    http_worker_runs(api).is_none() && lacks_http_workers(api)
+}
+
+fn request_warnings(api: &Api, tenant: &str, field: &str, call: &HttpCall) -> Vec<Warning> {
+    match api.http_worker.get() {
+        Some(Some(worker)) => {
+            let mut warnings = worker.check(tenant, call);
+            for warning in &mut warnings {
+                warning.detail = format!("{field}.{}", warning.detail);
             }
+            warnings
         }
-        all
+        Some(None) if lacks_http_workers(api) => vec![Warning {
+            code: "no_http_worker".to_owned(),
+            detail: format!(
+                "{field}: no HTTP worker is connected, so nothing sends this request; set http_calls.enabled = true, \
+                 or run `punctual worker --http`"
+            ),
+        }],
+        _ => Vec::new(),
     }
+}
 
-    /// The same for the schedules that a plan puts on this cluster.
-    pub(crate) fn manifest_warnings(&self, manifests: &[wire::Manifest]) -> Vec<Warning> {
-        let is_own = |m: &&wire::Manifest| {
-            m.kind == Some(wire::ResourceKind::Schedule) && m.provider.is_none()
-        };
-        let mut warnings =
-            self.warnings_about_items(manifests.iter().filter(is_own).filter_map(|manifest| {
-                let tenant = manifest
-                    .name
-                    .split_once('/')
-                    .map_or("default", |(tenant, _)| tenant);
-                let spec =
-                    Some(&manifest.spec).filter(|spec| spec.text().len() <= SPEC_BYTES_MAX)?;
-                Some((tenant, &manifest.name, spec.parse().ok()?))
-            }));
-        // The same plan may create the channel.
-        for (kind, name) in manifests.iter().filter_map(wire::Manifest::resource) {
-            if kind == punctual_model::control::ResourceKind::Channel {
-                let missing = missing_channel(name).detail;
-                warnings.retain(|warning| !warning.detail.ends_with(&missing));
-            }
-        }
-        warnings
-    }
-
-    /// Warnings about notifications that are sent over HTTP or to channels.
-    pub(crate) fn notification_warnings(
-        &self,
-        tenant: &str,
-        notify: Option<&Notify>,
-    ) -> Vec<Warning> {
-        let call = notify.and_then(|notify| notify::shown(notify, false).http);
-        let mut warnings = call.map_or_else(Vec::new, |call| {
-            self.request_warnings(tenant, "notify.http", &call)
-        });
-        let channels = notify.into_iter().flat_map(|notify| &notify.channels);
-        warnings.extend(self.missing_channels(tenant, channels.map(ChannelId::as_str)));
-        warnings
-    }
-
-    /// Takes the lock on the state only if there are names, and must not be called with that lock held.
-    fn missing_channels<'a>(
-        &self,
-        tenant: &str,
-        names: impl Iterator<Item = &'a str>,
-    ) -> Vec<Warning> {
-        let is_missing = |name: &&str| {
-            let ids = TenantId::new(tenant).ok().zip(ChannelId::new(name).ok());
-            ids.is_some_and(|(tenant, id)| self.replica.resident().channel(&tenant, &id).is_none())
-        };
-        let missing = names.filter(is_missing);
-        missing
-            .map(|name| missing_channel(&format!("{tenant}/{name}")))
-            .collect()
-    }
-
-    /// Why this node could not deliver to a channel.
-    pub(crate) fn channel_warnings(&self, tenant: &str, channel: &wire::Channel) -> Vec<Warning> {
-        match self.http_worker.get() {
-            Some(Some(worker)) => worker.check_channel(tenant, channel),
-            Some(None) if self.lacks_channel_senders() => vec![Warning {
-                code: "no_http_worker".to_owned(),
-                detail: "no node sends notifications to channels; set http_calls.enabled = true"
-                    .to_owned(),
-            }],
-            _ => Vec::new(),
-        }
-    }
-
-    /// Whether the leader knows that no node delivers to channels.
-    pub(crate) fn lacks_channel_senders(&self) -> bool {
-        self.http_worker_runs().is_none() && self.lacks_http_workers()
-    }
-
-    fn request_warnings(&self, tenant: &str, field: &str, call: &HttpCall) -> Vec<Warning> {
-        match self.http_worker.get() {
-            Some(Some(worker)) => {
-                let mut warnings = worker.check(tenant, call);
-                for warning in &mut warnings {
-                    warning.detail = format!("{field}.{}", warning.detail);
-                }
-                warnings
-            }
-            Some(None) if self.lacks_http_workers() => vec![Warning {
-                code: "no_http_worker".to_owned(),
-                detail: format!(
-                    "{field}: no HTTP worker is connected, so nothing sends this request; set http_calls.enabled = true, \
-                     or run `punctual worker --http`"
-                ),
-            }],
-            _ => Vec::new(),
-        }
-    }
-
-    /// Only the leader knows the workers.
-    fn lacks_http_workers(&self) -> bool {
-        let shows_label =
-            |seen: &punctual_leader::WorkerSeen| http_job::has_label(&seen.takes.labels);
-        self.leader.in_office() && !self.leader.workers().iter().any(shows_label)
-    }
+/// Only the leader knows the workers.
+fn lacks_http_workers(api: &Api) -> bool {
+    let shows_label = |seen: &punctual_leader::WorkerSeen| http_job::has_label(&seen.takes.labels);
+    api.leader.in_office() && !api.leader.workers().iter().any(shows_label)
 }
 
 fn missing_channel(name: &str) -> Warning {

@@ -25,6 +25,7 @@ mod chains;
 pub mod control;
 pub mod convert;
 pub mod cursor;
+mod deadline;
 mod defaults;
 pub mod disk;
 pub mod dispatch;
@@ -36,12 +37,13 @@ pub mod idempotency;
 pub mod issues;
 pub mod locks;
 mod logs;
-mod members;
+pub mod members;
 pub mod metrics;
 mod offload;
 pub mod openapi;
 pub mod pages;
 pub mod problem;
+pub mod query;
 pub mod reads;
 pub mod reply;
 pub mod routes;
@@ -71,6 +73,7 @@ use crate::tls::Tls;
 use punctual_base::rt::Runtime;
 use punctual_leader::Leader;
 use punctual_leader::compiler::Compiler;
+use punctual_oidc::{People, Sso};
 use punctual_raft::{Consensus, Forward};
 use punctual_state::replica::Replica;
 
@@ -141,7 +144,7 @@ pub struct Api {
     threads: Arc<Semaphore>,
     pages: OnceLock<Arc<dyn Pages>>,
     http_worker: OnceLock<Option<Arc<dyn http_jobs::HttpWorker>>>,
-    sso: OnceLock<punctual_oidc::Sso>,
+    sso: OnceLock<Sso>,
     /// Has one more reference for each request that is changing members.
     member_changes: Arc<()>,
     expects_backups: AtomicBool,
@@ -195,6 +198,27 @@ impl Api {
     /// Answers the paths that `pages` have with them, from now on. The first ones stay.
     pub fn show(&self, pages: Arc<dyn Pages>) {
         let _set_once = self.pages.set(pages);
+    }
+
+    /// Says that this node has a backup schedule. Without one, old results are not shown and raise no alerts.
+    pub fn expect_backups(&self) {
+        self.expects_backups.store(true, Ordering::Relaxed);
+    }
+
+    /// Turns single sign-on on. Later calls have no effect.
+    pub fn trust(&self, issuers: Sso) {
+        let _set_once = self.sso.set(issuers);
+    }
+
+    /// The issuer at which people sign in, if one is configured.
+    #[must_use]
+    pub fn people(&self) -> Option<&People> {
+        self.sso.get()?.people.as_ref()
+    }
+
+    /// What answers at `path`, if it is a page.
+    pub(crate) fn pages_at(&self, path: &str) -> Option<&Arc<dyn Pages>> {
+        self.pages.get().filter(|pages| pages.has(path))
     }
 
     /// Whether whoever sends `credential` has the right that a call of the table takes, by its id there: pages show nobody what

@@ -1,7 +1,7 @@
 //! Audit records for membership changes.
 //!
 //! Raft changes members outside the state machine, so the leader reports the current list and apply audits the difference.
-//! Handlers report at once, under the caller's name. [`Api::audit_members`] reports automatic changes, and any that a handler missed.
+//! Handlers report at once, under the caller's name. `audit_members` reports automatic changes, and any that a handler missed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,57 +27,55 @@ pub(crate) struct Change<'a> {
 impl Change<'_> {
     /// Records the changes so far under the caller's name.
     pub(crate) async fn record(&self) {
-        self.api.record_members(Some(self.call), None).await;
+        record_members(self.api, Some(self.call), None).await;
     }
 
     /// Records a removal ahead of time. A leader that has removed itself can no longer write.
     pub(crate) async fn record_removal_of(&self, node: u64) {
-        self.api.record_members(Some(self.call), Some(node)).await;
+        record_members(self.api, Some(self.call), Some(node)).await;
     }
 }
 
-impl Api {
-    /// Audits membership changes that no request made, such as the replacement of a lost disk. Runs until it is dropped.
-    pub async fn audit_members(self: Arc<Self>) {
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-            if self.leader.in_office() && Arc::strong_count(&self.member_changes) == 1 {
-                self.record_members(None, None).await;
-            }
+/// Audits membership changes that no request made, such as the replacement of a lost disk. Runs until it is dropped.
+pub async fn audit_members(api: Arc<Api>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if api.leader.in_office() && Arc::strong_count(&api.member_changes) == 1 {
+            record_members(&api, None, None).await;
         }
     }
+}
 
-    /// Starts a change by `call`. Earlier changes are recorded first, so that they do not get the caller's name.
-    pub(crate) async fn change_members<'a>(&'a self, call: &'a Call) -> Change<'a> {
-        let change = Change {
-            api: self,
-            call,
-            _in_progress: Arc::clone(&self.member_changes),
-        };
-        self.record_members(None, None).await;
-        change
-    }
+/// Starts a change by `call`. Earlier changes are recorded first, so that they do not get the caller's name.
+pub(crate) async fn change_members<'a>(api: &'a Api, call: &'a Call) -> Change<'a> {
+    let change = Change {
+        api,
+        call,
+        _in_progress: Arc::clone(&api.member_changes),
+    };
+    record_members(api, None, None).await;
+    change
+}
 
-    async fn record_members(&self, call: Option<&Call>, without: Option<u64>) {
-        // An older list must not reach the log after a newer one.
-        let _in_order = self.locks.hold("members".to_owned()).await;
-        let current = self.consensus.status().members;
-        let learners = current.learners.keys().map(|node| (*node, false));
-        let voters = current.voters.keys().map(|node| (*node, true));
-        let mut members: BTreeMap<u64, bool> = learners.chain(voters).collect();
-        members.retain(|node, _| Some(*node) != without);
-        let is_new = {
-            let state = self.replica.resident();
-            state.cluster.level() >= LEVEL && state.cluster.recorded_members != members
-        };
-        if current.joint || !is_new {
-            return;
-        }
-        let command = Command::from(RecordMembers { members });
-        let envelope = match call {
-            Some(call) => self.envelope(call, &Purpose::unkeyed(None), command),
-            None => Envelope::leader(command),
-        };
-        let _retried_in_the_background = self.leader.submit(vec![envelope]).await;
+async fn record_members(api: &Api, call: Option<&Call>, without: Option<u64>) {
+    // An older list must not reach the log after a newer one.
+    let _in_order = api.locks.hold("members".to_owned()).await;
+    let current = api.consensus.status().members;
+    let learners = current.learners.keys().map(|node| (*node, false));
+    let voters = current.voters.keys().map(|node| (*node, true));
+    let mut members: BTreeMap<u64, bool> = learners.chain(voters).collect();
+    members.retain(|node, _| Some(*node) != without);
+    let is_new = {
+        let state = api.replica.resident();
+        state.cluster.level() >= LEVEL && state.cluster.recorded_members != members
+    };
+    if current.joint || !is_new {
+        return;
     }
+    let command = Command::from(RecordMembers { members });
+    let envelope = match call {
+        Some(call) => api.envelope(call, &Purpose::unkeyed(None), command),
+        None => Envelope::leader(command),
+    };
+    let _retried_in_the_background = api.leader.submit(vec![envelope]).await;
 }

@@ -8,7 +8,7 @@
 pub mod aliases;
 mod backlog;
 pub mod control;
-mod node;
+pub(crate) mod node;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -6,7 +6,6 @@
 //! 1. A thread counts against its caller only while it computes, never while its request waits for the log or a lock.
 //! 2. A request is rejected for lack of a thread only before it has changed anything.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -16,12 +15,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::Api;
 use crate::access::Right;
 use crate::call::Call;
+use crate::deadline::Computing;
 use crate::problem::{Code, Error};
 use crate::routes::Route;
 use punctual_base::rt::blocking;
 use punctual_base::time::corrections::Corrections;
-use punctual_base::time::{Clock, Millis};
-use punctual_wire::limits;
 
 /// Threads for all callers together. The leader reads the store on the same thread pool, so this stays well below its size.
 pub(crate) const THREADS: usize = 64;
@@ -33,11 +31,6 @@ const LONG_TENANT_BODY: usize = 8 * 1024;
 tokio::task_local! {
     /// Who pays for the [`Api::long_read`]s of this task.
     static CALLER: Caller;
-}
-
-thread_local! {
-    /// Set while this thread computes for a request: a clock, and when the request has used up its computing time.
-    static DEADLINE: RefCell<Option<(Arc<dyn Clock>, Millis)>> = const { RefCell::new(None) };
 }
 
 /// Whose threads a request uses.
@@ -53,7 +46,7 @@ impl Caller {
     pub(crate) fn of(route: &Route, call: &Call) -> Self {
         let mut name = match &call.rights.share {
             Some(share) => share.to_string(),
-            None => format!("{} {}", crate::control::person(call), call.part("tenant")),
+            None => format!("{} {}", crate::access::person(call), call.part("tenant")),
         };
         // Workers do not wait behind the lists and previews of their own tenant.
         if route.right() == Right::Work {
@@ -88,31 +81,6 @@ pub(crate) fn is_expensive(route: &Route, call: &Call) -> bool {
         None => LONG_BODY,
     };
     route.lists || matches!(route.tag, "schedules" | "plans") || call.request.body.len() > long
-}
-
-/// Whether the request that this thread works on has used up `request_computing_ms`.
-pub(crate) fn is_out_of_time() -> bool {
-    DEADLINE.with_borrow(|set| {
-        set.as_ref()
-            .is_some_and(|(clock, at)| clock.monotonic() > *at)
-    })
-}
-
-/// Clears [`DEADLINE`], also after a panic.
-struct Computing;
-
-impl Computing {
-    fn begin(clock: Arc<dyn Clock>, spent: u64) -> Self {
-        let end = (clock.monotonic().0 + limits::REQUEST_COMPUTING_MS.max).saturating_sub(spent);
-        DEADLINE.set(Some((clock, Millis(end))));
-        Self
-    }
-}
-
-impl Drop for Computing {
-    fn drop(&mut self) {
-        DEADLINE.set(None);
-    }
 }
 
 /// Hands the other tasks of this thread to another one while `work` runs.
@@ -186,7 +154,7 @@ impl Api {
     {
         let api = Arc::clone(self);
         let read = move || Corrections::during(api.leader.corrections().as_ref(), || work(&api));
-        if DEADLINE.with_borrow(Option::is_some) {
+        if Computing::is_active() {
             // Already off the serving threads. Waiting for a second thread could deadlock.
             return read();
         }

@@ -23,6 +23,7 @@ use utoipa::openapi::{
 };
 
 use crate::access::Right;
+use crate::defaults;
 use crate::openapi::schemas::Uses;
 use crate::problem::Code;
 use crate::reply::PROBLEM;
@@ -347,7 +348,10 @@ fn query_parameter(param: Param) -> Parameter {
     if let Some((_, words)) = fields::CHOICES.iter().find(|(name, _)| *name == param.name) {
         schema = schema.enum_values(Some(words.iter().copied()));
     }
-    if let Some((_, row, default)) = fields::PARAMS.iter().find(|(name, ..)| *name == param.name) {
+    if let Some((_, row, default)) = defaults::PARAMS
+        .iter()
+        .find(|(name, ..)| *name == param.name)
+    {
         schema = schema
             .minimum(Some(row.min))
             .maximum(Some(row.max))

@@ -52,13 +52,6 @@ pub trait Pages: Send + Sync {
     fn answer(&self, api: Arc<Api>, visit: Visit) -> BoxFuture<'static, Reply>;
 }
 
-impl Api {
-    /// What answers at `path`, if it is a page.
-    pub(crate) fn pages_at(&self, path: &str) -> Option<&Arc<dyn Pages>> {
-        self.pages.get().filter(|pages| pages.has(path))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,8 +8,7 @@ mod refusals;
 use punctual_base::fault::Fault;
 use punctual_base::ids::Revision;
 use punctual_base::time::Millis;
-use punctual_leader::Unavailable;
-use punctual_raft::{BarrierError, ForwardError, MembershipError};
+use punctual_model::cluster_errors::{BarrierError, ForwardError, MembershipError, Unavailable};
 use punctual_wire::{self as wire, FieldError};
 
 macro_rules! codes {
@@ -330,6 +329,12 @@ impl From<MembershipError> for Error {
         };
         Self::new(code, why.to_string())
     }
+}
+
+/// An answer that does not serialise.
+pub(crate) fn unwritable(error: &serde_json::Error) -> Error {
+    let detail = format!("the response cannot be serialised: {error}");
+    Error::new(Code::Internal, detail)
 }
 
 #[cfg(test)]

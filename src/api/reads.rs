@@ -10,11 +10,11 @@ use crate::actions::schedules::upcoming;
 use crate::call::Call;
 use crate::convert::{chain, execution, lease, queue, rule, schedule};
 use crate::explain::brief;
+use crate::http_jobs::delivery_warnings;
 use crate::problem::{Code, Error};
 use punctual_base::fault::Fault;
 use punctual_base::ids::{ExecutionId, QueueId, QueueNo, Revision, ScheduleId, TenantId, TenantNo};
-use punctual_base::time::Timestamp;
-use punctual_base::time::duration;
+use punctual_base::time::{Timestamp, duration};
 use punctual_base::width;
 use punctual_calendar::Compiled;
 use punctual_calendar::planner::identity;
@@ -217,168 +217,166 @@ impl ScheduleView<'_> {
     }
 }
 
-impl Api {
-    /// A stored rule as its schedule is planned, ready to be asked. Prefer [`Api::compile`], which does not hold the state.
-    ///
-    /// # Errors
-    /// `internal`: a stored rule compiles.
-    pub fn compiled(
-        &self,
-        resident: &Resident,
-        tenant: &TenantId,
-        rows: (&Schedule, &ScheduleStatus),
-    ) -> Result<Compiled, Error> {
-        self.compile_with(&resident.almanac, tenant, rows)
-    }
+/// A stored rule as its schedule is planned, ready to be asked. Prefer `compile`, which does not hold the state.
+///
+/// # Errors
+/// `internal`: a stored rule compiles.
+pub fn compiled(
+    api: &Api,
+    resident: &Resident,
+    tenant: &TenantId,
+    rows: (&Schedule, &ScheduleStatus),
+) -> Result<Compiled, Error> {
+    compile_with(api, &resident.almanac, tenant, rows)
+}
 
-    /// Compiles a stored rule. The caller must not hold the state.
-    ///
-    /// # Errors
-    /// As [`Api::compiled`].
-    pub fn compile(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        rows: (&Schedule, &ScheduleStatus),
-    ) -> Result<Compiled, Error> {
-        let almanac = Arc::clone(&self.state(call).almanac);
-        self.compile_with(&almanac, tenant, rows)
-    }
+/// Compiles a stored rule. The caller must not hold the state.
+///
+/// # Errors
+/// As `compiled`.
+pub fn compile(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    rows: (&Schedule, &ScheduleStatus),
+) -> Result<Compiled, Error> {
+    let almanac = Arc::clone(&api.state(call).almanac);
+    compile_with(api, &almanac, tenant, rows)
+}
 
-    fn compile_with(
-        &self,
-        almanac: &Almanac,
-        tenant: &TenantId,
-        (row, status): (&Schedule, &ScheduleStatus),
-    ) -> Result<Compiled, Error> {
-        self.compiler
-            .stored(almanac, tenant, row, status.basis)
-            .map_err(|why| {
-                let name = identity(tenant, &row.id);
-                let detail = format!("the stored rule of {name} does not compile: {why}");
-                Error::new(Code::Internal, detail)
-            })
-    }
+fn compile_with(
+    api: &Api,
+    almanac: &Almanac,
+    tenant: &TenantId,
+    (row, status): (&Schedule, &ScheduleStatus),
+) -> Result<Compiled, Error> {
+    api.compiler
+        .stored(almanac, tenant, row, status.basis)
+        .map_err(|why| {
+            let name = identity(tenant, &row.id);
+            let detail = format!("the stored rule of {name} does not compile: {why}");
+            Error::new(Code::Internal, detail)
+        })
+}
 
-    /// Prepares to show a schedule. The caller must not hold the state.
-    #[must_use]
-    pub fn view_schedule<'a>(
-        &self,
-        call: &Call,
-        tenant: &'a TenantId,
-        (row, status): (&'a Schedule, &ScheduleStatus),
-    ) -> ScheduleView<'a> {
-        let state = self.state(call);
-        let (queue, now) = (lease::queue_name_of(&state, row.queue), state.applied.now);
-        let almanac = Arc::clone(&state.almanac);
-        drop(state);
-        ScheduleView {
-            tenant,
-            row,
-            queue,
-            now,
-            rule: self.compile_with(&almanac, tenant, (row, status)).ok(),
-        }
+/// Prepares to show a schedule. The caller must not hold the state.
+#[must_use]
+pub fn view_schedule<'a>(
+    api: &Api,
+    call: &Call,
+    tenant: &'a TenantId,
+    (row, status): (&'a Schedule, &ScheduleStatus),
+) -> ScheduleView<'a> {
+    let state = api.state(call);
+    let (queue, now) = (lease::queue_name_of(&state, row.queue), state.applied.now);
+    let almanac = Arc::clone(&state.almanac);
+    drop(state);
+    ScheduleView {
+        tenant,
+        row,
+        queue,
+        now,
+        rule: compile_with(api, &almanac, tenant, (row, status)).ok(),
     }
+}
 
-    /// Reads and shows one schedule; in a dry run with the occurrences that would come.
-    ///
-    /// # Errors
-    /// `tenant_not_found`, `schedule_not_found`, and any fault.
-    pub fn read_schedule(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        id: &ScheduleId,
-    ) -> Result<(wire::FullSchedule, Revision), Error> {
-        self.read_schedule_of(call, tenant, id, None)
-    }
+/// Reads and shows one schedule; in a dry run with the occurrences that would come.
+///
+/// # Errors
+/// `tenant_not_found`, `schedule_not_found`, and any fault.
+pub fn read_schedule(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ScheduleId,
+) -> Result<(wire::FullSchedule, Revision), Error> {
+    read_schedule_of(api, call, tenant, id, None)
+}
 
-    /// The same, with the definition and revision that it had after an earlier write: (generation, revision).
-    ///
-    /// # Errors
-    /// As [`Api::read_schedule`].
-    pub fn read_schedule_of(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        id: &ScheduleId,
-        written: Option<(u64, Revision)>,
-    ) -> Result<(wire::FullSchedule, Revision), Error> {
-        let now = self.leader.now();
-        let reader = self.state(call);
-        let (current, mut status) = schedule_rows(&reader, tenant, id)?;
-        if !call.rights.reaches_work_in(&reader, current.queue) {
-            return Err(Refusal::ScheduleNotFound.into());
-        }
-        let former = match written {
-            Some((generation, _)) if generation != current.generation => {
-                reader.former_schedule(&current, generation)?
-            }
-            _ => None,
-        };
-        let open = open_counts(&reader, current.tenant, &status)?;
-        drop(reader);
-        let mut view = self.view_schedule(call, tenant, (&current, &status));
-        for record in view.lapsed(&status, now) {
-            let total = status.skipped.entry(record.reason).or_default();
-            *total = total.saturating_add(record.count);
-        }
-        if let Some(former) = &former {
-            view = self.view_schedule(call, tenant, (former, &status));
-        }
-        let row = view.row;
-        let revision = written.map_or(row.revision, |(_, revision)| revision);
-        let mut full = view.show(&status, open, !call.rights.sees_payloads());
-        let shown = &mut full.base;
-        shown.revision = call.told(revision);
-        if let Some(told) = &mut shown.status {
-            let warnings = self.delivery_warnings(tenant.as_str(), &row.spec.template);
-            told.warnings.extend(warnings);
-        }
-        shown.incarnation = call
-            .told(Revision::new(row.incarnation, 0))
-            .and(shown.incarnation);
-        let planned = view.rule.as_ref().filter(|_| call.rehearsal.is_some());
-        if let Some((told, rule)) = shown.status.as_mut().zip(planned) {
-            told.upcoming = upcoming(status.next, rule, UPCOMING);
-        }
-        Ok((full, revision))
+/// The same, with the definition and revision that it had after an earlier write: (generation, revision).
+///
+/// # Errors
+/// As `read_schedule`.
+pub fn read_schedule_of(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ScheduleId,
+    written: Option<(u64, Revision)>,
+) -> Result<(wire::FullSchedule, Revision), Error> {
+    let now = api.leader.now();
+    let reader = api.state(call);
+    let (current, mut status) = schedule_rows(&reader, tenant, id)?;
+    if !call.rights.reaches_work_in(&reader, current.queue) {
+        return Err(Refusal::ScheduleNotFound.into());
     }
+    let former = match written {
+        Some((generation, _)) if generation != current.generation => {
+            reader.former_schedule(&current, generation)?
+        }
+        _ => None,
+    };
+    let open = open_counts(&reader, current.tenant, &status)?;
+    drop(reader);
+    let mut view = view_schedule(api, call, tenant, (&current, &status));
+    for record in view.lapsed(&status, now) {
+        let total = status.skipped.entry(record.reason).or_default();
+        *total = total.saturating_add(record.count);
+    }
+    if let Some(former) = &former {
+        view = view_schedule(api, call, tenant, (former, &status));
+    }
+    let row = view.row;
+    let revision = written.map_or(row.revision, |(_, revision)| revision);
+    let mut full = view.show(&status, open, !call.rights.sees_payloads());
+    let shown = &mut full.base;
+    shown.revision = call.told(revision);
+    if let Some(told) = &mut shown.status {
+        let warnings = delivery_warnings(api, tenant.as_str(), &row.spec.template);
+        told.warnings.extend(warnings);
+    }
+    shown.incarnation = call
+        .told(Revision::new(row.incarnation, 0))
+        .and(shown.incarnation);
+    let planned = view.rule.as_ref().filter(|_| call.rehearsal.is_some());
+    if let Some((told, rule)) = shown.status.as_mut().zip(planned) {
+        told.upcoming = upcoming(status.next, rule, UPCOMING);
+    }
+    Ok((full, revision))
+}
 
-    /// Reads and shows one execution.
-    ///
-    /// # Errors
-    /// `tenant_not_found`, `execution_not_found`, and any fault.
-    pub fn read_execution(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        id: &ExecutionId,
-        image: Image,
-    ) -> Result<(wire::FullExecution, Revision), Error> {
-        let now = self.leader.now();
-        let reader = self.state(call);
-        let mut found = execution_rows(&reader, tenant, id)?;
-        if !call
-            .rights
-            .reaches_work_in(&reader, found.execution().queue)
-        {
-            return Err(Refusal::ExecutionNotFound.into());
-        }
-        let mut payload = None;
-        match image {
-            Image::Full => payload = Some(reader.payload(found.execution())?),
-            Image::Basic => {}
-            Image::CreatedAt(index) => found = execution::as_created(found, index),
-        }
-        let now = now.max(reader.now());
-        let mut shown = show_execution((&reader, now), tenant, &found, payload);
-        shown.execution_id = call.told_id(id).unwrap_or_default();
-        let added = chain::execution_added(found.execution());
-        let shown = wire::Extended::new(call.rights.shown_execution(shown), added);
-        Ok((shown, found.execution().revision))
+/// Reads and shows one execution.
+///
+/// # Errors
+/// `tenant_not_found`, `execution_not_found`, and any fault.
+pub fn read_execution(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ExecutionId,
+    image: Image,
+) -> Result<(wire::FullExecution, Revision), Error> {
+    let now = api.leader.now();
+    let reader = api.state(call);
+    let mut found = execution_rows(&reader, tenant, id)?;
+    if !call
+        .rights
+        .reaches_work_in(&reader, found.execution().queue)
+    {
+        return Err(Refusal::ExecutionNotFound.into());
     }
+    let mut payload = None;
+    match image {
+        Image::Full => payload = Some(reader.payload(found.execution())?),
+        Image::Basic => {}
+        Image::CreatedAt(index) => found = execution::as_created(found, index),
+    }
+    let now = now.max(reader.now());
+    let mut shown = show_execution((&reader, now), tenant, &found, payload);
+    shown.execution_id = call.told_id(id).unwrap_or_default();
+    let added = chain::execution_added(found.execution());
+    let shown = wire::Extended::new(call.rights.shown_execution(shown), added);
+    Ok((shown, found.execution().revision))
 }
 
 /// What an answer shows of an execution.

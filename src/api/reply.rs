@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use crate::problem::{Code, Error};
+use crate::problem::{Code, Error, unwritable};
 use punctual_base::ids::Revision;
 use punctual_model::command::outcome::Written;
 
@@ -183,12 +183,6 @@ impl Reply {
             .find(|(n, _)| n == name)
             .map(|(_, v)| v.as_str())
     }
-}
-
-/// An answer that does not serialise.
-pub(crate) fn unwritable(error: &serde_json::Error) -> Error {
-    let detail = format!("the response cannot be serialised: {error}");
-    Error::new(Code::Internal, detail)
 }
 
 /// The word of `X-Outcome`.

@@ -23,6 +23,9 @@ pub use matching::{Matched, Routes};
 /// What a handler is.
 pub type Handler = fn(Arc<Api>, Call) -> BoxFuture<'static, Result<Reply, Error>>;
 
+/// A check that can reject a request before its handler runs.
+pub type Guard = fn(&Api, &Call) -> Result<(), Error>;
+
 /// Makes a [`Handler`] of an async function.
 macro_rules! handler {
     ($function:path) => {
@@ -138,6 +141,10 @@ pub struct Route {
     pub needs: Option<Right>,
     /// It shows and changes only what its caller reaches.
     pub narrows: bool,
+    /// It accepts a token that is limited to granted collections.
+    pub takes_grants: bool,
+    /// Runs before the handler, to check that the caller may access the objects in the path.
+    pub guard: Option<Guard>,
     /// Whether it may wait.
     pub waits: Waits,
     /// It has places of its own when the node has as many requests in hand as it may.
@@ -188,6 +195,8 @@ impl Route {
             access: Access::Local,
             needs: None,
             narrows: false,
+            takes_grants: false,
+            guard: None,
             waits: Waits::Never,
             is_vital: false,
             lists: false,

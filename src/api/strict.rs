@@ -19,7 +19,6 @@ use serde::de::{
 };
 
 use crate::issues::escape;
-use crate::openapi::fields::most_items;
 use crate::strict::key::{KeyText, Text};
 use punctual_wire::FieldError;
 use punctual_wire::limits::{self, Bound};
@@ -421,5 +420,19 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Seed<'_, T> {
             place: self.place,
             notes: self.notes,
         })
+    }
+}
+
+/// The bound on the number of items of a list or map in a request, by type and field.
+pub(crate) fn most_items(schema: &str, field: &str) -> &'static Bound {
+    let is_it = |(of, name, _): &&(&str, &str, &Bound)| *of == schema && *name == field;
+    match field {
+        "labels" | "requires" => &limits::LABELS,
+        // Its row in the table is that of the values.
+        "weights" => &limits::WEIGHTS,
+        _ => limits::FIELDS
+            .iter()
+            .find(is_it)
+            .map_or(&limits::BATCH_ITEMS, |(.., row)| *row),
     }
 }

@@ -22,7 +22,7 @@ use super::exit::Code;
 use super::failure::Failure;
 use super::occurrence::shown;
 use super::output::Output;
-use punctual_api::call::parse_query;
+use punctual_api::query::parse_query;
 use punctual_base::rt::{Runtime, SystemClock, TokioRuntime};
 use punctual_client::{ApiToken, Client};
 use punctual_oidc::Attempt;

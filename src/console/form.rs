@@ -8,11 +8,6 @@ mod request;
 mod selection;
 
 use askama::Template;
-use punctual_api::call::parse_query;
-use punctual_api::reply::Reply;
-use punctual_wire::{
-    FieldError, FullSchedule, Json, NextOccurrence, Operation, Page, Problem, Warning,
-};
 
 use crate::actions::{Action, Field, Kind, Source};
 use crate::frame::Frame;
@@ -21,6 +16,11 @@ use crate::pointers::at;
 use crate::session;
 use crate::show::is_local;
 use crate::visitor::{Refused, Target, Visitor, read};
+use punctual_api::query::parse_query;
+use punctual_api::reply::Reply;
+use punctual_wire::{
+    FieldError, FullSchedule, Json, NextOccurrence, Operation, Page, Problem, Warning,
+};
 
 /// Names that a form has beside its fields.
 const REVISION: &str = "if-match";

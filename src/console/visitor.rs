@@ -6,20 +6,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use punctual_api::Api;
-use punctual_api::access::{Credential, hash};
-use punctual_api::call::{Request, parse_query};
-use punctual_api::dispatch::Origin;
-use punctual_api::pages::Visit;
-use punctual_api::problem::Code;
-use punctual_api::reply::Reply;
-use punctual_api::routes::{Access, Matched};
-use punctual_base::time::Timestamp;
-use punctual_wire::Problem;
 use serde::de::DeserializeOwned;
 
 use crate::show::encoded;
 use crate::{commands, session};
+use punctual_api::Api;
+use punctual_api::access::{Credential, hash};
+use punctual_api::call::Request;
+use punctual_api::dispatch::Origin;
+use punctual_api::pages::Visit;
+use punctual_api::problem::Code;
+use punctual_api::query::parse_query;
+use punctual_api::reply::Reply;
+use punctual_api::routes::{Access, Matched};
+use punctual_base::time::Timestamp;
+use punctual_wire::Problem;
 
 /// Why there is no page.
 pub(crate) enum Refused {

@@ -14,7 +14,6 @@ use tokio::sync::oneshot;
 
 use crate::certificates::Certificates;
 use crate::clock::clock_of;
-use crate::disk;
 use crate::http_calls::HttpCalls;
 use crate::identity::{enter, identify, is_drawn, or_begin_anew, presence};
 use crate::kept_clock::BootClock;
@@ -22,11 +21,12 @@ use crate::resources::recent_free_bytes;
 use crate::settings::{api_config, leader_settings, members, raft_settings, server_config};
 use crate::stop::{Signals, end_process, raft_hook};
 use crate::unreadable::{Unreadable, stop_if_damaged};
-use crate::{DataDir, NodeError, reload, upkeep};
+use crate::{DataDir, NodeError, disk, reload, upkeep};
 use punctual_api::access::FirstToken;
+use punctual_api::access::first::tend_access;
 use punctual_api::forward::{self, Forwarded};
-use punctual_api::server;
-use punctual_api::{Api, Parts};
+use punctual_api::members::audit_members;
+use punctual_api::{Api, Parts, server};
 use punctual_base::fault::Fault;
 use punctual_base::rt::{self, AbortOnDrop, Runtime, TokioRuntime};
 use punctual_base::width;
@@ -136,11 +136,11 @@ fn start_tasks(
 ) -> Vec<AbortOnDrop> {
     let rt = &api.runtime;
     let mut tasks = vec![
-        rt.spawn("access", Box::pin(Arc::clone(api).tend_access(first))),
+        rt.spawn("access", Box::pin(tend_access(Arc::clone(api), first))),
         rt.spawn("background", background(Arc::clone(api), config)),
     ];
     if config.peer_listen.is_some() {
-        tasks.push(rt.spawn("members", Box::pin(Arc::clone(api).audit_members())));
+        tasks.push(rt.spawn("members", Box::pin(audit_members(Arc::clone(api)))));
     }
     tasks.into_iter().map(AbortOnDrop::from).collect()
 }

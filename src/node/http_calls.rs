@@ -20,11 +20,10 @@ use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use crate::channels::{self, Sender};
-use punctual_api::Api;
 use punctual_api::access::Credential;
-use punctual_api::call;
 use punctual_api::dispatch::Origin;
-use punctual_api::http_jobs::HttpWorker;
+use punctual_api::http_jobs::{HttpWorker, set_http_worker};
+use punctual_api::{Api, call};
 use punctual_base::rt::{Runtime, TaskHandle};
 use punctual_base::time::Timestamp;
 use punctual_base::width;
@@ -108,7 +107,7 @@ impl HttpCalls {
     ) -> Result<Option<Self>, Error> {
         let wanted = &config.http_calls;
         if !wanted.enabled {
-            api.set_http_worker(None);
+            set_http_worker(&api, None);
             return Ok(None);
         }
         let mut handler = HttpHandler::new(places(config))?;
@@ -125,7 +124,7 @@ impl HttpCalls {
             places: Semaphore::new(width::to_usize(wanted.slots.into())),
             is_running: AtomicBool::new(true),
         });
-        api.set_http_worker(Some(Arc::clone(&making) as _));
+        set_http_worker(&api, Some(Arc::clone(&making) as _));
         let mut settings = Settings::for_queues(["*"]);
         settings.slots = wanted.slots;
         settings.drain_timeout = Some(LAST_CALLS);

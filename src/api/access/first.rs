@@ -1,7 +1,7 @@
 //! The token that begins everything.
 //!
 //! Purpose: a cluster that nobody could administer gives itself an admin token, and its leader tells it, once. Callers:
-//! `node`, which runs [`Api::tend_access`] as long as it serves.
+//! `node`, which runs `tend_access` as long as it serves.
 //! Why one is enough for founders that start together: the leader makes it by a command, apply takes one token of a name, and
 //! every node finds it in the state afterwards. The leader that made it tells it when it is in the state, also after
 //! an answer was lost; a restart finds it there and tells nothing.
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::{Login, PREFIX, hash};
 use crate::Api;
+use crate::access::notes::send_notes;
 use punctual_base::ids::TokenId;
 use punctual_base::rt::Runtime;
 use punctual_model::access::{Role, TokenSecret, TokenSpec};
@@ -40,84 +41,82 @@ pub fn new_secret(runtime: &dyn Runtime) -> Option<String> {
     Some(format!("{PREFIX}{digits}"))
 }
 
-impl Api {
-    /// Sees to it that there is an admin token, and that notes about callers reach the log. Runs for ever.
-    pub async fn tend_access(self: Arc<Self>, first: FirstToken) {
-        let mut made = None;
-        let mut since_notes = Duration::ZERO;
-        loop {
-            let has_admin = self.config.login != Login::Required || self.has_admin();
-            if !has_admin && self.leader.in_office() {
-                self.make_admin(&first, &mut made).await;
-            }
-            if let Some(secret) = made.take_if(|secret| self.rights_of(&hash(secret)).is_some())
-                && first.given.is_none()
-            {
-                (first.tell)(&secret);
-            }
-            let pause = if has_admin { LOOK } else { SOON };
-            tokio::time::sleep(pause).await;
-            since_notes += pause;
-            if since_notes >= NOTES {
-                since_notes = Duration::ZERO;
-                self.send_notes().await;
-            }
+/// Sees to it that there is an admin token, and that notes about callers reach the log. Runs for ever.
+pub async fn tend_access(api: Arc<Api>, first: FirstToken) {
+    let mut made = None;
+    let mut since_notes = Duration::ZERO;
+    loop {
+        let has_admin = api.config.login != Login::Required || has_admin(&api);
+        if !has_admin && api.leader.in_office() {
+            make_admin(&api, &first, &mut made).await;
+        }
+        if let Some(secret) = made.take_if(|secret| api.rights_of(&hash(secret)).is_some())
+            && first.given.is_none()
+        {
+            (first.tell)(&secret);
+        }
+        let pause = if has_admin { LOOK } else { SOON };
+        tokio::time::sleep(pause).await;
+        since_notes += pause;
+        if since_notes >= NOTES {
+            since_notes = Duration::ZERO;
+            send_notes(&api).await;
         }
     }
+}
 
-    /// Whether somebody can administer the cluster. At first nobody can, until all nodes have said that they read tokens.
-    pub(crate) fn has_admin(&self) -> bool {
-        let now = self.leader.now();
-        let resident = self.replica.resident();
-        let mut tokens = resident.tokens.values();
-        tokens.any(|row| {
-            // Single sign-on depends on the issuer, so it does not replace an admin token.
-            let is_standing = row.spec.parent.is_none() && !row.id.is_identity();
-            row.holds(now) && is_standing && row.spec.roles.contains(&Role::Admin)
-        })
-    }
+/// Whether somebody can administer the cluster. At first nobody can, until all nodes have said that they read tokens.
+pub(crate) fn has_admin(api: &Api) -> bool {
+    let now = api.leader.now();
+    let resident = api.replica.resident();
+    let mut tokens = resident.tokens.values();
+    tokens.any(|row| {
+        // Single sign-on depends on the issuer, so it does not replace an admin token.
+        let is_standing = row.spec.parent.is_none() && !row.id.is_identity();
+        row.holds(now) && is_standing && row.spec.roles.contains(&Role::Admin)
+    })
+}
 
-    async fn make_admin(&self, first: &FirstToken, made: &mut Option<String>) {
-        if made.is_none() {
-            *made = match &first.given {
-                Some(secret) => Some(secret.clone()),
-                None => new_secret(self.runtime.as_ref()),
-            };
-        }
-        let (Some(secret), Some(token)) = (made.as_ref(), self.free_name()) else {
-            return;
+async fn make_admin(api: &Api, first: &FirstToken, made: &mut Option<String>) {
+    if made.is_none() {
+        *made = match &first.given {
+            Some(secret) => Some(secret.clone()),
+            None => new_secret(api.runtime.as_ref()),
         };
-        let spec = TokenSpec {
-            secrets: vec![TokenSecret {
-                hash: hash(secret),
-                until: None,
-            }],
-            roles: vec![Role::Admin],
-            tenants: None,
-            queues: None,
-            sees_payloads: true,
-            collections: Vec::new(),
-            providers: Vec::new(),
-            parent: None,
-            expires_at: None,
-        };
-        let put = AdminCommand::PutToken(PutToken {
-            token,
-            spec,
-            expect: Expect::Absent,
-        });
-        // Whatever came of it is in the state, or it is tried again: before all nodes read what it needs, for instance.
-        let _seen_in_the_state = self
-            .leader
-            .submit(vec![Envelope::leader(Command::Admin(put))])
-            .await;
     }
+    let (Some(secret), Some(token)) = (made.as_ref(), free_name(api)) else {
+        return;
+    };
+    let spec = TokenSpec {
+        secrets: vec![TokenSecret {
+            hash: hash(secret),
+            until: None,
+        }],
+        roles: vec![Role::Admin],
+        tenants: None,
+        queues: None,
+        sees_payloads: true,
+        collections: Vec::new(),
+        providers: Vec::new(),
+        parent: None,
+        expires_at: None,
+    };
+    let put = AdminCommand::PutToken(PutToken {
+        token,
+        spec,
+        expect: Expect::Absent,
+    });
+    // Whatever came of it is in the state, or it is tried again: before all nodes read what it needs, for instance.
+    let _seen_in_the_state = api
+        .leader
+        .submit(vec![Envelope::leader(Command::Admin(put))])
+        .await;
+}
 
-    fn free_name(&self) -> Option<TokenId> {
-        let resident = self.replica.resident();
-        let names = (2..).map(|n| format!("admin-{n}"));
-        let mut names = std::iter::once("admin".to_owned()).chain(names);
-        let free = names.find(|name| !resident.tokens.contains_key(name.as_str()))?;
-        TokenId::new(&free).ok()
-    }
+fn free_name(api: &Api) -> Option<TokenId> {
+    let resident = api.replica.resident();
+    let names = (2..).map(|n| format!("admin-{n}"));
+    let mut names = std::iter::once("admin".to_owned()).chain(names);
+    let free = names.find(|name| !resident.tokens.contains_key(name.as_str()))?;
+    TokenId::new(&free).ok()
 }

@@ -102,81 +102,79 @@ impl Pending {
     }
 }
 
-impl Api {
-    pub(super) fn note_use(&self, rights: &Rights) {
-        let Some(token) = &rights.token else { return };
-        let now = self.leader.now();
-        if token
-            .last_used_at
-            .is_some_and(|at| now.since(at) < USE_STEP)
-        {
-            return;
-        }
-        let mut pending = self.access.pending.lock();
-        if pending.used.len() < USED_MAX {
-            pending.used.insert(token.id.clone());
-        }
+pub(super) fn note_use(api: &Api, rights: &Rights) {
+    let Some(token) = &rights.token else { return };
+    let now = api.leader.now();
+    if token
+        .last_used_at
+        .is_some_and(|at| now.since(at) < USE_STEP)
+    {
+        return;
     }
+    let mut pending = api.access.pending.lock();
+    if pending.used.len() < USED_MAX {
+        pending.used.insert(token.id.clone());
+    }
+}
 
-    pub(crate) fn note_denial(&self, route: &Route, actor: &Actor, code: Code) {
-        self.access.denied.fetch_add(1, Ordering::Relaxed);
-        let name = match actor {
-            Actor::Named(name) => name.clone(),
-            _ => String::new(),
+pub(crate) fn note_denial(api: &Api, route: &Route, actor: &Actor, code: Code) {
+    api.access.denied.fetch_add(1, Ordering::Relaxed);
+    let name = match actor {
+        Actor::Named(name) => name.clone(),
+        _ => String::new(),
+    };
+    tracing::debug!(
+        caller = name,
+        route = route.id,
+        code = code.as_str(),
+        "denied"
+    );
+    let mut pending = api.access.pending.lock();
+    let key = (name, format!("{} {}", route.id, code.as_str()));
+    if pending.denied.len() < DENIALS_MAX || pending.denied.contains_key(&key) {
+        *pending.denied.entry(key).or_default() += 1;
+    }
+}
+
+/// Sends what was noted to the log: directly, or through the leader.
+pub(super) async fn send_notes(api: &Api) {
+    let Some(pending) = api.access.take() else {
+        return;
+    };
+    let status = api.consensus.status();
+    if api.leader.in_office() {
+        write_notes(api, pending).await;
+    } else if let Some(leader) = status.leader.filter(|leader| *leader != status.id) {
+        let request = Request {
+            method: "POST".to_owned(),
+            path: PATH.to_owned(),
+            body: serde_json::to_vec(&Sent::from(pending))
+                .unwrap_or_default()
+                .into(),
+            ..Request::default()
         };
-        tracing::debug!(
-            caller = name,
-            route = route.id,
-            code = code.as_str(),
-            "denied"
-        );
-        let mut pending = self.access.pending.lock();
-        let key = (name, format!("{} {}", route.id, code.as_str()));
-        if pending.denied.len() < DENIALS_MAX || pending.denied.contains_key(&key) {
-            *pending.denied.entry(key).or_default() += 1;
+        if let Ok(message) = forward::encode_request(&request) {
+            let sent = api.forward.forward(leader, message, forward::DEADLINE);
+            let _lost_without_a_leader = sent.await;
         }
     }
+}
 
-    /// Sends what was noted to the log: directly, or through the leader.
-    pub(super) async fn send_notes(&self) {
-        let Some(pending) = self.access.take() else {
-            return;
-        };
-        let status = self.consensus.status();
-        if self.leader.in_office() {
-            self.write_notes(pending).await;
-        } else if let Some(leader) = status.leader.filter(|leader| *leader != status.id) {
-            let request = Request {
-                method: "POST".to_owned(),
-                path: PATH.to_owned(),
-                body: serde_json::to_vec(&Sent::from(pending))
-                    .unwrap_or_default()
-                    .into(),
-                ..Request::default()
-            };
-            if let Ok(message) = forward::encode_request(&request) {
-                let sent = self.forward.forward(leader, message, forward::DEADLINE);
-                let _lost_without_a_leader = sent.await;
-            }
+async fn write_notes(api: &Api, pending: Pending) {
+    let _lost_with_the_office = api.leader.submit(pending.into_commands()).await;
+}
+
+/// Takes the notes of another node.
+pub(crate) async fn take_notes(api: &Arc<Api>, body: &Bytes) -> Reply {
+    match serde_json::from_slice::<Sent>(body) {
+        Ok(sent) if api.leader.in_office() => {
+            write_notes(api, sent.into()).await;
+            Reply::empty()
         }
-    }
-
-    async fn write_notes(&self, pending: Pending) {
-        let _lost_with_the_office = self.leader.submit(pending.into_commands()).await;
-    }
-
-    /// Takes the notes of another node.
-    pub(crate) async fn take_notes(self: &Arc<Self>, body: &Bytes) -> Reply {
-        match serde_json::from_slice::<Sent>(body) {
-            Ok(sent) if self.leader.in_office() => {
-                self.write_notes(sent.into()).await;
-                Reply::empty()
-            }
-            _ => Reply::problem(
-                &Error::new(Code::NoLeader, "this node is not the leader"),
-                "",
-            ),
-        }
+        _ => Reply::problem(
+            &Error::new(Code::NoLeader, "this node is not the leader"),
+            "",
+        ),
     }
 }
 

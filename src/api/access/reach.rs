@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{Right, Rights, is_subset};
 use crate::Api;
+use crate::access::notes::note_denial;
 use crate::call::Call;
 use crate::convert::audit::Parts;
 use crate::problem::Error;
@@ -137,85 +138,85 @@ impl Rights {
     }
 }
 
-impl Api {
-    /// Whether the caller reaches the queue of the execution or schedule that the path names: if not, it is not there. A
-    /// `PUT` would create it, so its action says what is in the way.
-    ///
-    /// # Errors
-    /// `execution_not_found`, `schedule_not_found`, and any fault.
-    pub(crate) fn check_named(&self, route: &Route, call: &Call) -> Result<(), Error> {
-        self.check_granted(call)?;
-        if call.rights.reaches_all_queues() || route.method == "PUT" {
-            return Ok(());
-        }
-        let (is_reached, refusal) = if call.path.contains_key("execution") {
-            let is_reached = self.reaches_execution(call, &call.tenant()?, &call.execution()?)?;
-            (is_reached, Refusal::ExecutionNotFound)
-        } else if call.path.contains_key("schedule") {
-            let reader = self.state(call);
-            let found = reader.schedule(tenant_no(&reader, &call.tenant()?)?, &call.schedule()?)?;
-            let reaches = |(row, _): (Schedule, _)| call.rights.reaches_work_in(&reader, row.queue);
-            (found.is_none_or(reaches), Refusal::ScheduleNotFound)
-        } else {
-            return Ok(());
-        };
-        if is_reached {
-            return Ok(());
-        }
-        let error = Error::from(refusal);
-        self.note_denial(route, &call.actor, error.code);
-        Err(error)
+/// Whether the caller reaches the queue of the execution or schedule that the path names: if not, it is not there. A
+/// `PUT` would create it, so its action says what is in the way.
+///
+/// # Errors
+/// `execution_not_found`, `schedule_not_found`, and any fault.
+pub(crate) fn check_named(api: &Api, route: &Route, call: &Call) -> Result<(), Error> {
+    if let Some(guard) = route.guard {
+        guard(api, call)?;
     }
+    if call.rights.reaches_all_queues() || route.method == "PUT" {
+        return Ok(());
+    }
+    let (is_reached, refusal) = if call.path.contains_key("execution") {
+        let is_reached = reaches_execution(api, call, &call.tenant()?, &call.execution()?)?;
+        (is_reached, Refusal::ExecutionNotFound)
+    } else if call.path.contains_key("schedule") {
+        let reader = api.state(call);
+        let found = reader.schedule(tenant_no(&reader, &call.tenant()?)?, &call.schedule()?)?;
+        let reaches = |(row, _): (Schedule, _)| call.rights.reaches_work_in(&reader, row.queue);
+        (found.is_none_or(reaches), Refusal::ScheduleNotFound)
+    } else {
+        return Ok(());
+    };
+    if is_reached {
+        return Ok(());
+    }
+    let error = Error::from(refusal);
+    note_denial(api, route, &call.actor, error.code);
+    Err(error)
+}
 
-    /// Whether an execution of a tenant is in a queue that the caller reaches, or is not there.
-    ///
-    /// # Errors
-    /// `tenant_not_found`, and any fault.
-    pub(crate) fn reaches_execution(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        id: &ExecutionId,
-    ) -> Result<bool, Error> {
-        if call.rights.reaches_all_queues() {
-            return Ok(true);
-        }
-        let reader = self.state(call);
-        let found = reader.execution(tenant_no(&reader, tenant)?, id)?;
-        let queue = found.map(|found| found.execution().queue);
-        Ok(queue.is_none_or(|queue| call.rights.reaches_work_in(&reader, queue)))
+/// Whether an execution of a tenant is in a queue that the caller reaches, or is not there.
+///
+/// # Errors
+/// `tenant_not_found`, and any fault.
+pub(crate) fn reaches_execution(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ExecutionId,
+) -> Result<bool, Error> {
+    if call.rights.reaches_all_queues() {
+        return Ok(true);
     }
+    let reader = api.state(call);
+    let found = reader.execution(tenant_no(&reader, tenant)?, id)?;
+    let queue = found.map(|found| found.execution().queue);
+    Ok(queue.is_none_or(|queue| call.rights.reaches_work_in(&reader, queue)))
+}
 
-    /// Whether whoever holds a unique key is in a queue that the caller reaches. Who does not reach the holder does not
-    /// cancel it by taking its place.
-    ///
-    /// # Errors
-    /// `tenant_not_found`, and any fault.
-    pub(crate) fn reaches_holder(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        key: &str,
-    ) -> Result<bool, Error> {
-        if call.rights.reaches_all_queues() {
-            return Ok(true);
-        }
-        let holders = {
-            let reader = self.state(call);
-            reader.unique_holders(tenant_no(&reader, tenant)?, key)?
-        };
-        holders.iter().try_fold(true, |all, id| {
-            Ok(all && self.reaches_execution(call, tenant, id)?)
-        })
+/// Whether whoever holds a unique key is in a queue that the caller reaches. Who does not reach the holder does not
+/// cancel it by taking its place.
+///
+/// # Errors
+/// `tenant_not_found`, and any fault.
+pub(crate) fn reaches_holder(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    key: &str,
+) -> Result<bool, Error> {
+    if call.rights.reaches_all_queues() {
+        return Ok(true);
     }
+    let holders = {
+        let reader = api.state(call);
+        reader.unique_holders(tenant_no(&reader, tenant)?, key)?
+    };
+    holders.iter().try_fold(true, |all, id| {
+        Ok(all && reaches_execution(api, call, tenant, id)?)
+    })
+}
 
-    /// The workers that the caller can see and stop, with this id or with any, in order of their ids.
-    #[must_use]
-    pub fn workers_of(&self, rights: &Rights, id: Option<&WorkerId>) -> Vec<WorkerSeen> {
-        let mut found = self
-            .leader
-            .find_workers(id, |owner| rights.reaches_owner(owner));
-        found.retain(|seen| rights.reaches_queues_of(seen));
-        found
-    }
+/// The workers that the caller can see and stop, with this id or with any, in order of their ids.
+#[must_use]
+pub fn workers_of(api: &Api, rights: &Rights, id: Option<&WorkerId>) -> Vec<WorkerSeen> {
+    let mut found = api
+        .leader
+        .find_workers(id, |owner| rights.reaches_owner(owner));
+    found.retain(|seen| rights.reaches_queues_of(seen));
+    found
 }

@@ -13,45 +13,43 @@ use punctual_model::command::admin::{AdminCommand, PauseScope, SetPause};
 use punctual_model::policy::PauseInfo;
 use punctual_wire as wire;
 
-impl Api {
-    /// Carries a command about the cluster, a tenant, a queue or a key, one at a time for each object.
-    pub(crate) async fn administer(
-        self: &Arc<Self>,
-        call: &Call,
-        object: String,
-        purpose: &Purpose,
-        command: AdminCommand,
-    ) -> Result<Done, Error> {
-        let _turn = self.locks.hold(object).await;
-        let command = Command::Admin(command);
-        self.carry_or_refuse(call, purpose, command).await
-    }
+/// Carries a command about the cluster, a tenant, a queue or a key, one at a time for each object.
+pub(crate) async fn administer(
+    api: &Arc<Api>,
+    call: &Call,
+    object: String,
+    purpose: &Purpose,
+    command: AdminCommand,
+) -> Result<Done, Error> {
+    let _turn = api.locks.hold(object).await;
+    let command = Command::Admin(command);
+    api.carry_or_refuse(call, purpose, command).await
+}
 
-    /// What a request gets from the queue that it names.
-    pub(crate) fn defaults_of(&self, queue: Option<&str>) -> Option<wire::QueueDefaults> {
-        self.replica
-            .defaults_of(queue.unwrap_or("default"))
-            .as_deref()
-            .map(defaults_out)
-    }
+/// What a request gets from the queue that it names.
+pub(crate) fn defaults_of(api: &Api, queue: Option<&str>) -> Option<wire::QueueDefaults> {
+    api.replica
+        .defaults_of(queue.unwrap_or("default"))
+        .as_deref()
+        .map(defaults_out)
+}
 
-    /// Pauses something, or lets it go on.
-    pub(crate) async fn set_pause(
-        self: &Arc<Self>,
-        call: &Call,
-        scope: PauseScope,
-        is_paused: bool,
-        (until, ramp): (Option<Timestamp>, Option<Millis>),
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let object = format!("pause {scope:?}");
-        let pause = is_paused.then(|| PauseInfo {
-            by: call.actor.as_str().to_owned(),
-            reason: purpose.reason.clone(),
-            since: self.leader.now(),
-            until,
-        });
-        let command = AdminCommand::SetPause(SetPause { scope, pause, ramp });
-        self.administer(call, object, purpose, command).await
-    }
+/// Pauses something, or lets it go on.
+pub(crate) async fn set_pause(
+    api: &Arc<Api>,
+    call: &Call,
+    scope: PauseScope,
+    is_paused: bool,
+    (until, ramp): (Option<Timestamp>, Option<Millis>),
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let object = format!("pause {scope:?}");
+    let pause = is_paused.then(|| PauseInfo {
+        by: call.actor.as_str().to_owned(),
+        reason: purpose.reason.clone(),
+        since: api.leader.now(),
+        until,
+    });
+    let command = AdminCommand::SetPause(SetPause { scope, pause, ramp });
+    administer(api, call, object, purpose, command).await
 }

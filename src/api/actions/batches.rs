@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::{Done, Purpose};
+use crate::actions::{self, Done, Purpose};
 use crate::call::Call;
 use crate::convert::{labels, queue_name};
 use crate::issues::{At, Issues};
@@ -24,132 +24,138 @@ pub(super) struct Target {
     add: AddToBatch,
 }
 
-impl Api {
-    /// A batch whose queue the caller can access.
-    pub(crate) fn visible_batch(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        id: &str,
-    ) -> Result<JobBatch, Error> {
-        let reader = self.state(call);
-        let tenant = tenant_no(&reader, tenant)?;
-        let id = BatchId::new(id).map_err(|_| Refusal::BatchNotFound)?;
-        let row = reader.batch(tenant, &id)?;
-        let row = row.filter(|row| call.rights.reaches_queue(row.queue.as_str()));
-        Ok(row.ok_or(Refusal::BatchNotFound)?)
-    }
+/// A batch whose queue the caller can access.
+pub(crate) fn visible_batch(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &str,
+) -> Result<JobBatch, Error> {
+    let reader = api.state(call);
+    let tenant = tenant_no(&reader, tenant)?;
+    let id = BatchId::new(id).map_err(|_| Refusal::BatchNotFound)?;
+    let row = reader.batch(tenant, &id)?;
+    let row = row.filter(|row| call.rights.reaches_queue(row.queue.as_str()));
+    Ok(row.ok_or(Refusal::BatchNotFound)?)
+}
 
-    /// Reads the parameters `batch` and `added_by`. The state machine decides whether the batch accepts members.
-    pub(super) fn target(&self, call: &Call, tenant: &TenantId) -> Result<Option<Target>, Error> {
-        let invalid = |detail: String| Error::parameter("query:added_by", detail);
-        let by = call.param("added_by")?.map(ExecutionId::new).transpose();
-        let by = by.map_err(|why| invalid(format!("the name {why}")))?;
-        match call.param("batch")? {
-            Some(id) => {
-                let JobBatch { id, queue, .. } = self.visible_batch(call, tenant, id)?;
-                let add = AddToBatch { batch: id, by };
-                Ok(Some(Target { queue, add }))
-            }
-            None if by.is_some() => Err(invalid(
-                "is valid only together with the parameter `batch`; add `batch`, or remove `added_by`".into(),
-            )),
-            None => Ok(None),
+/// Reads the parameters `batch` and `added_by`. The state machine decides whether the batch accepts members.
+pub(super) fn target(api: &Api, call: &Call, tenant: &TenantId) -> Result<Option<Target>, Error> {
+    let invalid = |detail: String| Error::parameter("query:added_by", detail);
+    let by = call.param("added_by")?.map(ExecutionId::new).transpose();
+    let by = by.map_err(|why| invalid(format!("the name {why}")))?;
+    match call.param("batch")? {
+        Some(id) => {
+            let JobBatch { id, queue, .. } = visible_batch(api, call, tenant, id)?;
+            let add = AddToBatch { batch: id, by };
+            Ok(Some(Target { queue, add }))
+        }
+        None if by.is_some() => Err(invalid(
+            "is valid only together with the parameter `batch`; add `batch`, or remove `added_by`"
+                .into(),
+        )),
+        None => Ok(None),
+    }
+}
+
+/// Like `submission`. With a `target`, the execution becomes a member of that batch.
+pub(super) fn submission_to(
+    api: &Api,
+    call: &Call,
+    at: &At<'_>,
+    mut body: wire::SubmitExecution,
+    (tenant, now, target): (&TenantId, Timestamp, Option<&Target>),
+) -> Result<SubmitExecution, Error> {
+    if let Some(target) = target {
+        body.queue.get_or_insert_with(|| target.queue.to_string());
+    }
+    let mut command = actions::executions::submission(api, call, at, body, (tenant, now))?;
+    command.batch = target.map(|target| target.add.clone());
+    Ok(command)
+}
+
+/// Validates and creates a batch.
+pub(crate) async fn create_batch(
+    api: &Arc<Api>,
+    call: &Call,
+    tenant: &TenantId,
+    body: wire::CreateBatch,
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let (mut issues, root) = (Issues::default(), At::Root);
+    let queue = match body.queue.as_deref() {
+        None => Some(QueueId::default_queue()),
+        Some(text) => queue_name(&mut issues, &root.key("queue"), text),
+    };
+    let description = body.description.unwrap_or_default();
+    let place = root.key("description");
+    issues.length(&place, description.len(), &limits::DESCRIPTION_BYTES);
+    let labels = labels(&mut issues, &root.key("labels"), body.labels);
+    let expires_after = body.expires_after.map_or(EXPIRES_AFTER, |span| {
+        issues.span(&root.key("expires_after"), span, &limits::BATCH_EXPIRY_MS)
+    });
+    let queue = issues.finish_with(queue)?;
+    call.reaches_queue(&queue)?;
+    let mut follow_ups = Vec::new();
+    for (field, run_if, job) in [
+        ("on_success", RunIf::Succeeded, body.on_success),
+        ("on_failure", RunIf::Failed, body.on_failure),
+        ("on_end", RunIf::Ended, body.on_end),
+    ] {
+        if let Some(mut job) = job {
+            job.queue.get_or_insert_with(|| queue.to_string());
+            follow_ups.push(follow_up(
+                api,
+                call,
+                &root.key(field),
+                tenant,
+                (run_if, job),
+            )?);
         }
     }
+    let command = CreateBatch {
+        tenant: tenant.clone(),
+        queue,
+        description,
+        labels,
+        expires_after,
+        follow_ups,
+    };
+    api.carry_or_refuse(call, purpose, command.into()).await
+}
 
-    /// Like [`Api::submission`]. With a `target`, the execution becomes a member of that batch.
-    pub(super) fn submission_to(
-        &self,
-        call: &Call,
-        at: &At<'_>,
-        mut body: wire::SubmitExecution,
-        (tenant, now, target): (&TenantId, Timestamp, Option<&Target>),
-    ) -> Result<SubmitExecution, Error> {
-        if let Some(target) = target {
-            body.queue.get_or_insert_with(|| target.queue.to_string());
-        }
-        let mut command = self.submission(call, at, body, (tenant, now))?;
-        command.batch = target.map(|target| target.add.clone());
-        Ok(command)
+/// Validates a follow-up like a submission, without the fields that say when or whether it runs.
+fn follow_up(
+    api: &Api,
+    call: &Call,
+    at: &At<'_>,
+    tenant: &TenantId,
+    (run_if, job): (RunIf, wire::SubmitExecution),
+) -> Result<FollowUp, Error> {
+    let mut issues = Issues::default();
+    let given = [
+        ("execution_id", job.execution_id.is_some()),
+        ("due_at", job.due_at.is_some()),
+        ("delay", job.delay.is_some()),
+        ("past", job.past.is_some()),
+        ("unique", job.unique.is_some()),
+        ("after", job.after.is_some()),
+        ("run_if", job.run_if.is_some()),
+        ("otherwise", job.otherwise.is_some()),
+    ];
+    for (name, _) in given.iter().filter(|(_, is_given)| *is_given) {
+        let detail =
+            "is not valid in a follow-up, which is submitted once when its batch ends; remove it";
+        issues.add(&at.key(name), "invalid", detail);
     }
-
-    /// Validates and creates a batch.
-    pub(crate) async fn create_batch(
-        self: &Arc<Self>,
-        call: &Call,
-        tenant: &TenantId,
-        body: wire::CreateBatch,
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let (mut issues, root) = (Issues::default(), At::Root);
-        let queue = match body.queue.as_deref() {
-            None => Some(QueueId::default_queue()),
-            Some(text) => queue_name(&mut issues, &root.key("queue"), text),
-        };
-        let description = body.description.unwrap_or_default();
-        let place = root.key("description");
-        issues.length(&place, description.len(), &limits::DESCRIPTION_BYTES);
-        let labels = labels(&mut issues, &root.key("labels"), body.labels);
-        let expires_after = body.expires_after.map_or(EXPIRES_AFTER, |span| {
-            issues.span(&root.key("expires_after"), span, &limits::BATCH_EXPIRY_MS)
-        });
-        let queue = issues.finish_with(queue)?;
-        call.reaches_queue(&queue)?;
-        let mut follow_ups = Vec::new();
-        for (field, run_if, job) in [
-            ("on_success", RunIf::Succeeded, body.on_success),
-            ("on_failure", RunIf::Failed, body.on_failure),
-            ("on_end", RunIf::Ended, body.on_end),
-        ] {
-            if let Some(mut job) = job {
-                job.queue.get_or_insert_with(|| queue.to_string());
-                follow_ups.push(self.follow_up(call, &root.key(field), tenant, (run_if, job))?);
-            }
-        }
-        let command = CreateBatch {
-            tenant: tenant.clone(),
-            queue,
-            description,
-            labels,
-            expires_after,
-            follow_ups,
-        };
-        self.carry_or_refuse(call, purpose, command.into()).await
-    }
-
-    /// Validates a follow-up like a submission, without the fields that say when or whether it runs.
-    fn follow_up(
-        &self,
-        call: &Call,
-        at: &At<'_>,
-        tenant: &TenantId,
-        (run_if, job): (RunIf, wire::SubmitExecution),
-    ) -> Result<FollowUp, Error> {
-        let mut issues = Issues::default();
-        let given = [
-            ("execution_id", job.execution_id.is_some()),
-            ("due_at", job.due_at.is_some()),
-            ("delay", job.delay.is_some()),
-            ("past", job.past.is_some()),
-            ("unique", job.unique.is_some()),
-            ("after", job.after.is_some()),
-            ("run_if", job.run_if.is_some()),
-            ("otherwise", job.otherwise.is_some()),
-        ];
-        for (name, _) in given.iter().filter(|(_, is_given)| *is_given) {
-            let detail = "is not valid in a follow-up, which is submitted once when its batch ends; remove it";
-            issues.add(&at.key(name), "invalid", detail);
-        }
-        issues.finish()?;
-        let job = self.submission(call, at, job, (tenant, self.leader.now()))?;
-        let (mut issues, bytes) = (Issues::default(), job.template.payload.len());
-        issues.length(&at.key("payload"), bytes, &limits::FOLLOW_UP_BYTES);
-        issues.finish()?;
-        Ok(FollowUp {
-            run_if,
-            queue: job.queue,
-            template: job.template,
-        })
-    }
+    issues.finish()?;
+    let job = actions::executions::submission(api, call, at, job, (tenant, api.leader.now()))?;
+    let (mut issues, bytes) = (Issues::default(), job.template.payload.len());
+    issues.length(&at.key("payload"), bytes, &limits::FOLLOW_UP_BYTES);
+    issues.finish()?;
+    Ok(FollowUp {
+        run_if,
+        queue: job.queue,
+        template: job.template,
+    })
 }

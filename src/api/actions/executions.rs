@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::Api;
+use crate::access::reach::{reaches_execution, reaches_holder};
+use crate::actions::admin::defaults_of;
+use crate::actions::batches::{self, submission_to};
 use crate::actions::{Done, Purpose};
 use crate::body::canonical;
 use crate::call::{Call, is_traceparent};
-use crate::convert::execution::submission;
 use crate::idempotency::fingerprint;
 use crate::issues::{At, Issues};
 use crate::problem::Error;
+use crate::{Api, convert};
 use punctual_base::ids::{ExecutionId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_model::command::executions::{
@@ -20,261 +22,265 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::command::{Command, Envelope};
 use punctual_wire as wire;
 
-impl Api {
-    /// Checks a submission and makes its command.
-    ///
-    /// # Errors
-    /// `invalid_request` with the places below `at`.
-    pub fn submission(
-        &self,
-        call: &Call,
-        at: &At<'_>,
-        mut body: wire::SubmitExecution,
-        (tenant, now): (&TenantId, Timestamp),
-    ) -> Result<SubmitExecution, Error> {
-        let content = match body.execution_id {
-            // Only a chosen id is ever compared.
-            Some(_) => fingerprint(&canonical(&serde_json::to_vec(&body).unwrap_or_default())),
-            None => 0,
-        };
-        if let Some(defaults) = self.defaults_of(body.queue.as_deref()) {
-            body.priority = body.priority.or(defaults.priority);
-            body.retry = body.retry.or(defaults.retry);
-            body.timeouts = body.timeouts.or(defaults.timeouts);
-        }
-        let keep_latest = call.flag("keep_latest")?;
-        if let Some(unique) = body.unique.as_mut().filter(|_| keep_latest) {
-            unique.on_conflict.get_or_insert(OnConflict::BufferOne);
-        }
-        let mut issues = Issues::default();
-        let due_offset = body.due_at.and_then(|_| self.due_offset());
-        let told = (content, call.traceparent());
-        let command = submission(&mut issues, at, body, (tenant, now), told);
-        let mut command = issues.finish_with(command)?;
-        command.due_offset = due_offset;
-        if let Some(unique) = &mut command.unique {
-            unique.keep_latest = keep_latest && unique.on_conflict == OnConflict::BufferOne;
-        }
-        call.reaches_queue(&command.queue)?;
-        if let Some(notify) = &command.template.notify {
-            call.reaches_queue(&notify.queue)?;
-        }
-        if let Some(unique) = &mut command.unique
-            && matches!(
-                unique.on_conflict,
-                OnConflict::Replace | OnConflict::BufferOne
-            )
-            && !self.reaches_holder(call, tenant, &unique.key)?
-        {
-            unique.on_conflict = OnConflict::Reject;
-        }
-        for id in command.after.iter().flat_map(|after| &after.executions) {
-            if !self.reaches_execution(call, tenant, id)? {
-                let execution = id.clone();
-                return Err(Refusal::DependencyNotFound { execution }.into());
-            }
-        }
-        Ok(command)
+/// Checks a submission and makes its command.
+///
+/// # Errors
+/// `invalid_request` with the places below `at`.
+pub fn submission(
+    api: &Api,
+    call: &Call,
+    at: &At<'_>,
+    mut body: wire::SubmitExecution,
+    (tenant, now): (&TenantId, Timestamp),
+) -> Result<SubmitExecution, Error> {
+    let content = match body.execution_id {
+        // Only a chosen id is ever compared.
+        Some(_) => fingerprint(&canonical(&serde_json::to_vec(&body).unwrap_or_default())),
+        None => 0,
+    };
+    if let Some(defaults) = defaults_of(api, body.queue.as_deref()) {
+        body.priority = body.priority.or(defaults.priority);
+        body.retry = body.retry.or(defaults.retry);
+        body.timeouts = body.timeouts.or(defaults.timeouts);
     }
-
-    /// Submits one execution.
-    pub(crate) async fn submit_execution(
-        self: &Arc<Self>,
-        call: &Call,
-        tenant: &TenantId,
-        body: wire::SubmitExecution,
-        purpose: Purpose,
-    ) -> Result<Done, Error> {
-        // A repeat is answered before `past: reject` can find that time has passed.
-        if let Some(answer) = self.recall(purpose.key, tenant.as_str())? {
-            return Ok(Done::of(answer)?);
-        }
-        let (now, target) = (self.leader.now(), self.target(call, tenant)?);
-        let command = self.submission_to(call, &At::Root, body, (tenant, now, target.as_ref()))?;
-        let command = Command::Execution(ExecutionCommand::Submit(Box::new(command)));
-        self.carry_or_refuse(call, &purpose, command).await
+    let keep_latest = call.flag("keep_latest")?;
+    if let Some(unique) = body.unique.as_mut().filter(|_| keep_latest) {
+        unique.on_conflict.get_or_insert(OnConflict::BufferOne);
     }
+    let mut issues = Issues::default();
+    let due_offset = body.due_at.and_then(|_| due_offset(api));
+    let told = (content, call.traceparent());
+    let command = convert::execution::submission(&mut issues, at, body, (tenant, now), told);
+    let mut command = issues.finish_with(command)?;
+    command.due_offset = due_offset;
+    if let Some(unique) = &mut command.unique {
+        unique.keep_latest = keep_latest && unique.on_conflict == OnConflict::BufferOne;
+    }
+    call.reaches_queue(&command.queue)?;
+    if let Some(notify) = &command.template.notify {
+        call.reaches_queue(&notify.queue)?;
+    }
+    if let Some(unique) = &mut command.unique
+        && matches!(
+            unique.on_conflict,
+            OnConflict::Replace | OnConflict::BufferOne
+        )
+        && !reaches_holder(api, call, tenant, &unique.key)?
+    {
+        unique.on_conflict = OnConflict::Reject;
+    }
+    for id in command.after.iter().flat_map(|after| &after.executions) {
+        if !reaches_execution(api, call, tenant, id)? {
+            let execution = id.clone();
+            return Err(Refusal::DependencyNotFound { execution }.into());
+        }
+    }
+    Ok(command)
+}
 
-    /// Submits executions together. Answers by position; whatever is wrong with an item is in its result.
-    ///
-    /// # Errors
-    /// When the batch as a whole cannot be carried out.
-    pub async fn submit_executions(
-        self: &Arc<Self>,
-        call: &Call,
-        tenant: &TenantId,
-        (items, traceparents): (Vec<wire::SubmitExecution>, &[Option<String>]),
-        purposes: &[Purpose],
-    ) -> Result<Vec<Result<Option<Done>, Error>>, Error> {
-        let (now, target) = (self.leader.now(), self.target(call, tenant)?);
-        let root = At::Root;
-        let place = root.key("items");
-        let mut results: Vec<Result<Option<Done>, Error>> = Vec::with_capacity(items.len());
-        let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
-        let mut places = Vec::with_capacity(items.len());
-        for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
-            match self.submission_to(call, &place.index(i), item, (tenant, now, target.as_ref())) {
-                Ok(mut command) => {
-                    if let Some(Some(own)) = traceparents.get(i)
-                        && is_traceparent(own)
-                    {
-                        command.traceparent = Some(own.clone());
-                    }
-                    let command = ExecutionCommand::Submit(Box::new(command));
-                    let command = Command::Execution(command);
-                    envelopes.push(self.envelope(call, purpose, command));
-                    places.push((i, purpose.key));
-                    results.push(Ok(None));
+/// Submits one execution.
+pub(crate) async fn submit_execution(
+    api: &Arc<Api>,
+    call: &Call,
+    tenant: &TenantId,
+    body: wire::SubmitExecution,
+    purpose: Purpose,
+) -> Result<Done, Error> {
+    // A repeat is answered before `past: reject` can find that time has passed.
+    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
+        return Ok(Done::of(answer)?);
+    }
+    let (now, target) = (api.leader.now(), batches::target(api, call, tenant)?);
+    let command = submission_to(api, call, &At::Root, body, (tenant, now, target.as_ref()))?;
+    let command = Command::Execution(ExecutionCommand::Submit(Box::new(command)));
+    api.carry_or_refuse(call, &purpose, command).await
+}
+
+/// Submits executions together. Answers by position; whatever is wrong with an item is in its result.
+///
+/// # Errors
+/// When the batch as a whole cannot be carried out.
+pub async fn submit_executions(
+    api: &Arc<Api>,
+    call: &Call,
+    tenant: &TenantId,
+    (items, traceparents): (Vec<wire::SubmitExecution>, &[Option<String>]),
+    purposes: &[Purpose],
+) -> Result<Vec<Result<Option<Done>, Error>>, Error> {
+    let (now, target) = (api.leader.now(), batches::target(api, call, tenant)?);
+    let root = At::Root;
+    let place = root.key("items");
+    let mut results: Vec<Result<Option<Done>, Error>> = Vec::with_capacity(items.len());
+    let mut envelopes: Vec<Envelope> = Vec::with_capacity(items.len());
+    let mut places = Vec::with_capacity(items.len());
+    for (i, (item, purpose)) in items.into_iter().zip(purposes).enumerate() {
+        match submission_to(
+            api,
+            call,
+            &place.index(i),
+            item,
+            (tenant, now, target.as_ref()),
+        ) {
+            Ok(mut command) => {
+                if let Some(Some(own)) = traceparents.get(i)
+                    && is_traceparent(own)
+                {
+                    command.traceparent = Some(own.clone());
                 }
-                // What was right the first time may be wrong by now.
-                Err(error) => results.push(match self.recall(purpose.key, tenant.as_str()) {
-                    Ok(Some(answer)) => Done::of(answer).map(Some).map_err(Error::from),
-                    Ok(None) => Err(error),
-                    Err(conflict) => Err(conflict),
+                let command = ExecutionCommand::Submit(Box::new(command));
+                let command = Command::Execution(command);
+                envelopes.push(api.envelope(call, purpose, command));
+                places.push((i, purpose.key));
+                results.push(Ok(None));
+            }
+            // What was right the first time may be wrong by now.
+            Err(error) => results.push(match api.recall(purpose.key, tenant.as_str()) {
+                Ok(Some(answer)) => Done::of(answer).map(Some).map_err(Error::from),
+                Ok(None) => Err(error),
+                Err(conflict) => Err(conflict),
+            }),
+        }
+    }
+    if envelopes.is_empty() {
+        return Ok(results);
+    }
+    let answers = api.carry_all(call, envelopes).await?;
+    for ((i, key), answer) in places.into_iter().zip(answers) {
+        if let Some(slot) = results.get_mut(i) {
+            *slot = answer.map(Some).map_err(|refusal| match refusal {
+                // The stored record says which request used the key first.
+                Refusal::IdempotencyConflict => {
+                    let detailed = api.recall(key, tenant.as_str()).err();
+                    detailed.unwrap_or_else(|| refusal.into())
+                }
+                other => other.into(),
+            });
+        }
+    }
+    Ok(results)
+}
+
+/// Asks for the end of an execution.
+pub(crate) async fn cancel_execution(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ExecutionId),
+    mode: CancelMode,
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let expect = call.expect(None)?;
+    let command = ExecutionCommand::Cancel(CancelExecution {
+        tenant,
+        id,
+        mode,
+        expect,
+    });
+    let command = Command::Execution(command);
+    api.carry_or_refuse(call, purpose, command).await
+}
+
+/// Runs a dead letter again.
+pub(crate) async fn replay_execution(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ExecutionId),
+    force: bool,
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let command = ExecutionCommand::Replay(ReplayExecution {
+        tenant,
+        id,
+        force,
+        traceparent: call.traceparent(),
+    });
+    let command = Command::Execution(command);
+    api.carry_or_refuse(call, purpose, command).await
+}
+
+/// What marks a due time as a calendar time, once every member reads that.
+pub(crate) fn due_offset(api: &Api) -> Option<i64> {
+    let cluster = &api.replica.resident().cluster;
+    (cluster.level() >= 2).then(|| cluster.corrections.offset())
+}
+
+/// Changes when an execution may run; `due_at`: `None` is at once.
+pub(crate) async fn reschedule_execution(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ExecutionId),
+    (due_at, due_offset): (Option<Timestamp>, Option<i64>),
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let expect = call.expect(None)?;
+    let command = ExecutionCommand::Reschedule(RescheduleExecution {
+        tenant,
+        id,
+        due_at,
+        expect,
+        due_offset,
+    });
+    let command = Command::Execution(command);
+    api.carry_or_refuse(call, purpose, command).await
+}
+
+/// Replays or discards dead letters. Answers by position.
+///
+/// # Errors
+/// When the call as a whole cannot be carried out.
+pub async fn deal_with_dead_letters(
+    api: &Arc<Api>,
+    call: &Call,
+    tenant: &TenantId,
+    (action, ids): (wire::OperationAction, Vec<ExecutionId>),
+    purpose: &Purpose,
+) -> Result<Vec<Result<Done, Refusal>>, Error> {
+    let mut envelopes = Vec::with_capacity(ids.len());
+    let mut reached = Vec::with_capacity(ids.len());
+    for (i, id) in ids.into_iter().enumerate() {
+        let is_reached = reaches_execution(api, call, tenant, &id)?;
+        reached.push(is_reached);
+        if is_reached {
+            let tenant = tenant.clone();
+            let command = match action {
+                wire::OperationAction::Replay => Command::from(ReplayExecution {
+                    tenant,
+                    id,
+                    force: false,
+                    traceparent: call.traceparent(),
                 }),
-            }
+                _ => Command::from(DeleteExecution {
+                    tenant,
+                    id,
+                    dead_only: true,
+                }),
+            };
+            envelopes.push(api.envelope(call, &purpose.item(i), command));
         }
-        if envelopes.is_empty() {
-            return Ok(results);
-        }
-        let answers = self.carry_all(call, envelopes).await?;
-        for ((i, key), answer) in places.into_iter().zip(answers) {
-            if let Some(slot) = results.get_mut(i) {
-                *slot = answer.map(Some).map_err(|refusal| match refusal {
-                    // The stored record says which request used the key first.
-                    Refusal::IdempotencyConflict => {
-                        let detailed = self.recall(key, tenant.as_str()).err();
-                        detailed.unwrap_or_else(|| refusal.into())
-                    }
-                    other => other.into(),
-                });
-            }
-        }
-        Ok(results)
     }
+    let mut answers = match envelopes.is_empty() {
+        true => Vec::new(),
+        false => api.carry_all(call, envelopes).await?,
+    }
+    .into_iter();
+    let answer = |is_reached| match is_reached {
+        true => answers.next().unwrap_or(Err(Refusal::Superseded)),
+        false => Err(Refusal::ExecutionNotFound),
+    };
+    Ok(reached.into_iter().map(answer).collect())
+}
 
-    /// Asks for the end of an execution.
-    pub(crate) async fn cancel_execution(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ExecutionId),
-        mode: CancelMode,
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let expect = call.expect(None)?;
-        let command = ExecutionCommand::Cancel(CancelExecution {
-            tenant,
-            id,
-            mode,
-            expect,
-        });
-        let command = Command::Execution(command);
-        self.carry_or_refuse(call, purpose, command).await
-    }
-
-    /// Runs a dead letter again.
-    pub(crate) async fn replay_execution(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ExecutionId),
-        force: bool,
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let command = ExecutionCommand::Replay(ReplayExecution {
-            tenant,
-            id,
-            force,
-            traceparent: call.traceparent(),
-        });
-        let command = Command::Execution(command);
-        self.carry_or_refuse(call, purpose, command).await
-    }
-
-    /// What marks a due time as a calendar time, once every member reads that.
-    pub(crate) fn due_offset(&self) -> Option<i64> {
-        let cluster = &self.replica.resident().cluster;
-        (cluster.level() >= 2).then(|| cluster.corrections.offset())
-    }
-
-    /// Changes when an execution may run; `due_at`: `None` is at once.
-    pub(crate) async fn reschedule_execution(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ExecutionId),
-        (due_at, due_offset): (Option<Timestamp>, Option<i64>),
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let expect = call.expect(None)?;
-        let command = ExecutionCommand::Reschedule(RescheduleExecution {
-            tenant,
-            id,
-            due_at,
-            expect,
-            due_offset,
-        });
-        let command = Command::Execution(command);
-        self.carry_or_refuse(call, purpose, command).await
-    }
-
-    /// Replays or discards dead letters. Answers by position.
-    ///
-    /// # Errors
-    /// When the call as a whole cannot be carried out.
-    pub async fn deal_with_dead_letters(
-        self: &Arc<Self>,
-        call: &Call,
-        tenant: &TenantId,
-        (action, ids): (wire::OperationAction, Vec<ExecutionId>),
-        purpose: &Purpose,
-    ) -> Result<Vec<Result<Done, Refusal>>, Error> {
-        let mut envelopes = Vec::with_capacity(ids.len());
-        let mut reached = Vec::with_capacity(ids.len());
-        for (i, id) in ids.into_iter().enumerate() {
-            let is_reached = self.reaches_execution(call, tenant, &id)?;
-            reached.push(is_reached);
-            if is_reached {
-                let tenant = tenant.clone();
-                let command = match action {
-                    wire::OperationAction::Replay => Command::from(ReplayExecution {
-                        tenant,
-                        id,
-                        force: false,
-                        traceparent: call.traceparent(),
-                    }),
-                    _ => Command::from(DeleteExecution {
-                        tenant,
-                        id,
-                        dead_only: true,
-                    }),
-                };
-                envelopes.push(self.envelope(call, &purpose.item(i), command));
-            }
-        }
-        let mut answers = match envelopes.is_empty() {
-            true => Vec::new(),
-            false => self.carry_all(call, envelopes).await?,
-        }
-        .into_iter();
-        let answer = |is_reached| match is_reached {
-            true => answers.next().unwrap_or(Err(Refusal::Superseded)),
-            false => Err(Refusal::ExecutionNotFound),
-        };
-        Ok(reached.into_iter().map(answer).collect())
-    }
-
-    /// Deletes a final execution.
-    pub(crate) async fn delete_execution(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ExecutionId),
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let command = ExecutionCommand::Delete(DeleteExecution {
-            tenant,
-            id,
-            dead_only: false,
-        });
-        let command = Command::Execution(command);
-        self.carry_or_refuse(call, purpose, command).await
-    }
+/// Deletes a final execution.
+pub(crate) async fn delete_execution(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ExecutionId),
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let command = ExecutionCommand::Delete(DeleteExecution {
+        tenant,
+        id,
+        dead_only: false,
+    });
+    let command = Command::Execution(command);
+    api.carry_or_refuse(call, purpose, command).await
 }

@@ -22,54 +22,52 @@ pub struct Revoked {
     pub index: u64,
 }
 
-impl Api {
-    /// What a worker's report would be answered. The real one has a shorter way to the leader.
-    pub(crate) async fn rehearse_reports(
-        self: &Arc<Self>,
-        call: &Call,
-        worker: WorkerId,
-        items: Vec<ReportItem>,
-    ) -> Result<Vec<ReportResult>, Error> {
-        let command = ReportLeases { worker, items }.into();
-        let done = self
-            .carry_or_refuse(call, &Purpose::unkeyed(None), command)
-            .await?;
-        match done.outcome {
-            Outcome::Reported(results) => Ok(results),
-            other => Err(unexpected(&other)),
-        }
+/// What a worker's report would be answered. The real one has a shorter way to the leader.
+pub(crate) async fn rehearse_reports(
+    api: &Arc<Api>,
+    call: &Call,
+    worker: WorkerId,
+    items: Vec<ReportItem>,
+) -> Result<Vec<ReportResult>, Error> {
+    let command = ReportLeases { worker, items }.into();
+    let done = api
+        .carry_or_refuse(call, &Purpose::unkeyed(None), command)
+        .await?;
+    match done.outcome {
+        Outcome::Reported(results) => Ok(results),
+        other => Err(unexpected(&other)),
     }
+}
 
-    /// Takes leases away, each as a lease loss of its execution. Those that are not live are passed over.
-    ///
-    /// # Errors
-    /// Any; some of the leases may have ended then.
-    pub async fn revoke_leases(
-        self: &Arc<Self>,
-        call: &Call,
-        items: &[ExpireItem],
-        purpose: &Purpose,
-    ) -> Result<Revoked, Error> {
-        let revoke = |items: &[ExpireItem]| -> Envelope {
-            let command = LeaseCommand::Revoke(RevokeLeases {
-                cause: RevokeCause::Operator,
-                items: items.to_vec(),
-            });
-            self.envelope(call, purpose, Command::Lease(command))
-        };
-        let mut revoked = Revoked::default();
-        let commands: Vec<_> = items.chunks(ITEMS_MAX).map(revoke).collect();
-        if commands.is_empty() {
-            return Ok(revoked);
-        }
-        for answer in self.carry_all(call, commands).await? {
-            let done = answer?;
-            let Outcome::Processed { done: count } = done.outcome else {
-                return Err(unexpected(&done.outcome));
-            };
-            revoked.count = revoked.count.saturating_add(count);
-            revoked.index = revoked.index.max(done.index);
-        }
-        Ok(revoked)
+/// Takes leases away, each as a lease loss of its execution. Those that are not live are passed over.
+///
+/// # Errors
+/// Any; some of the leases may have ended then.
+pub async fn revoke_leases(
+    api: &Arc<Api>,
+    call: &Call,
+    items: &[ExpireItem],
+    purpose: &Purpose,
+) -> Result<Revoked, Error> {
+    let revoke = |items: &[ExpireItem]| -> Envelope {
+        let command = LeaseCommand::Revoke(RevokeLeases {
+            cause: RevokeCause::Operator,
+            items: items.to_vec(),
+        });
+        api.envelope(call, purpose, Command::Lease(command))
+    };
+    let mut revoked = Revoked::default();
+    let commands: Vec<_> = items.chunks(ITEMS_MAX).map(revoke).collect();
+    if commands.is_empty() {
+        return Ok(revoked);
     }
+    for answer in api.carry_all(call, commands).await? {
+        let done = answer?;
+        let Outcome::Processed { done: count } = done.outcome else {
+            return Err(unexpected(&done.outcome));
+        };
+        revoked.count = revoked.count.saturating_add(count);
+        revoked.index = revoked.index.max(done.index);
+    }
+    Ok(revoked)
 }

@@ -7,7 +7,7 @@
 //! 2. A dry run is the same write on a copy of the state: [`Api::carry`] knows where a command belongs, actions do not.
 
 pub mod admin;
-mod batches;
+pub mod batches;
 pub mod executions;
 pub mod leases;
 pub mod operations;
@@ -19,11 +19,13 @@ pub mod schedules;
 use std::sync::Arc;
 
 use crate::Api;
+use crate::access::Right;
 use crate::call::Call;
 use crate::idempotency::Keyed;
 use crate::problem::{Code, Error};
 use punctual_leader::{Answer, levels};
 use punctual_model::command::codec::Frame;
+use punctual_model::command::control::{ForceWrite, ObjectWrite};
 use punctual_model::command::outcome::{Outcome, Refusal};
 use punctual_model::command::{Command, Envelope, Idempotency};
 use punctual_state::reader::Reader;
@@ -191,7 +193,7 @@ impl Api {
         purpose: &Purpose,
         command: Command,
     ) -> Result<Result<Done, Refusal>, Error> {
-        let envelope = self.envelope(call, purpose, crate::control::forced(call, command)?);
+        let envelope = self.envelope(call, purpose, forced(call, command)?);
         let answer = self.carry_all(call, vec![envelope]).await?.pop();
         if let Some(Err(Refusal::IdempotencyConflict)) = answer {
             // Apply only says that there is one. What is stored tells more, under the tenant or under none.
@@ -214,5 +216,20 @@ impl Api {
         command: Command,
     ) -> Result<Done, Error> {
         Ok(self.carry(call, purpose, command).await??)
+    }
+}
+
+/// `command`, past the guard of managed objects if the call says `force`.
+pub(crate) fn forced(call: &Call, command: Command) -> Result<Command, Error> {
+    if !call.flag("force")? {
+        return Ok(command);
+    }
+    match ObjectWrite::of(&command) {
+        None => Ok(command),
+        Some(write) if call.rights.may(Right::Administer) => Ok(ForceWrite { write }.into()),
+        Some(_) => Err(Error::new(
+            Code::Forbidden,
+            "force bypasses policies and approvals, so it needs a token with the role admin",
+        )),
     }
 }

@@ -11,33 +11,31 @@ use punctual_leader::operations::Count;
 use punctual_model::command::operations::{CreateOperation, Steer, SteerOperation};
 use punctual_model::operation::OperationSpec;
 
-impl Api {
-    /// Begins an operation on what was counted.
-    pub(crate) async fn begin_operation(
-        self: &Arc<Self>,
-        call: &Call,
-        tenant: &TenantId,
-        (spec, found): (OperationSpec, &Count),
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let command = CreateOperation {
-            tenant: tenant.clone(),
-            spec,
-            matched: found.matched,
-            at_least: found.at_least,
-        };
-        self.carry_or_refuse(call, purpose, command.into()).await
-    }
+/// Begins an operation on what was counted.
+pub(crate) async fn begin_operation(
+    api: &Arc<Api>,
+    call: &Call,
+    tenant: &TenantId,
+    (spec, found): (OperationSpec, &Count),
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let command = CreateOperation {
+        tenant: tenant.clone(),
+        spec,
+        matched: found.matched,
+        at_least: found.at_least,
+    };
+    api.carry_or_refuse(call, purpose, command.into()).await
+}
 
-    /// Pauses, resumes or aborts an operation.
-    pub(crate) async fn steer_operation(
-        self: &Arc<Self>,
-        call: &Call,
-        operation: OperationId,
-        to: Steer,
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let command = SteerOperation { operation, to };
-        self.carry_or_refuse(call, purpose, command.into()).await
-    }
+/// Pauses, resumes or aborts an operation.
+pub(crate) async fn steer_operation(
+    api: &Arc<Api>,
+    call: &Call,
+    operation: OperationId,
+    to: Steer,
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let command = SteerOperation { operation, to };
+    api.carry_or_refuse(call, purpose, command.into()).await
 }

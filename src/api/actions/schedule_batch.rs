@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::stream::{self, StreamExt as _};
 
 use crate::Api;
-use crate::actions::schedules::{Body, Put};
+use crate::actions::schedules::{self, Body, Put, plan_over, put_schedule};
 use crate::actions::{Done, Purpose, unexpected};
 use crate::call::Call;
 use crate::issues::{At, Issues};
@@ -33,137 +33,134 @@ pub struct Batch<'a> {
 
 type ItemResult = Result<(Written, Revision), Error>;
 
-impl Api {
-    /// Creates or replaces schedules. Answers by position. New ones travel together; others one by one.
-    ///
-    /// # Errors
-    /// Only when the batch as a whole cannot be carried out; whatever is wrong with an item is in its result.
-    pub async fn put_schedules(
-        self: &Arc<Self>,
-        batch: &Batch<'_>,
-        items: Vec<wire::FullSchedule>,
-    ) -> Result<Vec<wire::ScheduleResult>, Error> {
-        let ids: Vec<Option<String>> = items.iter().map(|i| i.base.schedule_id.clone()).collect();
-        let together: Arc<BTreeSet<String>> = Arc::new(ids.iter().flatten().cloned().collect());
-        let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
-        let mut fresh: Vec<(usize, Put)> = Vec::with_capacity(items.len());
-        let mut envelopes = Vec::with_capacity(items.len());
-        let mut single: Vec<(usize, Put)> = Vec::new();
-        let mut names = BTreeSet::new();
-        for (i, item) in items.into_iter().enumerate() {
-            results.push(None);
-            let put = match self.item(batch, (i, item), &together) {
-                Ok(put) => put,
-                Err(error) => {
-                    set(&mut results, i, Err(error));
-                    continue;
-                }
-            };
-            // The second of one name must see what the first one did.
-            let is_first = names.insert(put.id.clone());
-            let read = self.present(batch.call, &put.tenant, &put.id)?;
-            if !is_first || read.1.is_some() {
-                single.push((i, put));
+/// Creates or replaces schedules. Answers by position. New ones travel together; others one by one.
+///
+/// # Errors
+/// Only when the batch as a whole cannot be carried out; whatever is wrong with an item is in its result.
+pub async fn put_schedules(
+    api: &Arc<Api>,
+    batch: &Batch<'_>,
+    items: Vec<wire::FullSchedule>,
+) -> Result<Vec<wire::ScheduleResult>, Error> {
+    let ids: Vec<Option<String>> = items.iter().map(|i| i.base.schedule_id.clone()).collect();
+    let together: Arc<BTreeSet<String>> = Arc::new(ids.iter().flatten().cloned().collect());
+    let mut results: Vec<Option<ItemResult>> = Vec::with_capacity(items.len());
+    let mut fresh: Vec<(usize, Put)> = Vec::with_capacity(items.len());
+    let mut envelopes = Vec::with_capacity(items.len());
+    let mut single: Vec<(usize, Put)> = Vec::new();
+    let mut names = BTreeSet::new();
+    for (i, item) in items.into_iter().enumerate() {
+        results.push(None);
+        let put = match put_of_item(batch, (i, item), &together) {
+            Ok(put) => put,
+            Err(error) => {
+                set(&mut results, i, Err(error));
                 continue;
             }
-            match self.plan_over(batch.call, &put, read) {
-                Ok(Some(command)) => {
-                    let command = Command::Schedule(ScheduleCommand::Put(Box::new(command)));
-                    envelopes.push(self.envelope(batch.call, &put.purpose, command));
-                    fresh.push((i, put));
-                }
-                Ok(None) => single.push((i, put)),
-                Err(error) => set(&mut results, i, Err(error)),
-            }
-        }
-        let again = self.create_together(batch.call, fresh, envelopes, &mut results);
-        single.extend(again.await?);
-        single.sort_by_key(|(i, _)| *i);
-        self.put_singly(batch, single, &mut results).await?;
-        let shown = ids.into_iter().zip(results);
-        Ok(shown.map(|(id, result)| shown_result(id, result)).collect())
-    }
-
-    fn item(
-        &self,
-        batch: &Batch<'_>,
-        (index, body): (usize, wire::FullSchedule),
-        together: &Arc<BTreeSet<String>>,
-    ) -> Result<Put, Error> {
-        let mut issues = Issues::default();
-        let root = At::Root;
-        let items = root.key("items");
-        let at = items.index(index);
-        let place = at.key("schedule_id");
-        let id = match body.base.schedule_id.as_deref() {
-            None => {
-                issues.add(&place, "required", "is required in a batch");
-                None
-            }
-            Some(text) => crate::convert::schedule_name(&mut issues, &place, text),
         };
-        let expect = match body.base.revision.as_deref().map(str::parse::<Revision>) {
-            None => Expect::Any,
-            Some(Ok(revision)) => Expect::Revision(revision),
-            Some(Err(_)) => {
-                let detail = "is not a valid revision; use one that the API returned";
-                issues.add(&at.key("revision"), "invalid", detail);
-                Expect::Any
+        // The second of one name must see what the first one did.
+        let is_first = names.insert(put.id.clone());
+        let read = schedules::present(api, batch.call, &put.tenant, &put.id)?;
+        if !is_first || read.1.is_some() {
+            single.push((i, put));
+            continue;
+        }
+        match plan_over(api, batch.call, &put, read) {
+            Ok(Some(command)) => {
+                let command = Command::Schedule(ScheduleCommand::Put(Box::new(command)));
+                envelopes.push(api.envelope(batch.call, &put.purpose, command));
+                fresh.push((i, put));
             }
-        };
-        issues.finish()?;
-        let id: ScheduleId = id.ok_or(Refusal::ScheduleNotFound)?;
-        Ok(Put {
-            tenant: batch.tenant.clone(),
-            id,
-            body: Body::Whole(Box::new(body)),
-            expect,
-            of_body: expect != Expect::Any,
-            drops_pending: false,
-            purpose: batch.purpose.item(index),
-            together: Some(Arc::clone(together)),
-        })
+            Ok(None) => single.push((i, put)),
+            Err(error) => set(&mut results, i, Err(error)),
+        }
     }
+    let again = create_together(api, batch.call, fresh, envelopes, &mut results);
+    single.extend(again.await?);
+    single.sort_by_key(|(i, _)| *i);
+    put_singly(api, batch, single, &mut results).await?;
+    let shown = ids.into_iter().zip(results);
+    Ok(shown.map(|(id, result)| shown_result(id, result)).collect())
+}
 
-    /// Creates new schedules together; answers those that somebody else created meanwhile.
-    async fn create_together(
-        self: &Arc<Self>,
-        call: &Call,
-        puts: Vec<(usize, Put)>,
-        envelopes: Vec<Envelope>,
-        results: &mut [Option<ItemResult>],
-    ) -> Result<Vec<(usize, Put)>, Error> {
-        if puts.is_empty() {
-            return Ok(Vec::new());
+fn put_of_item(
+    batch: &Batch<'_>,
+    (index, body): (usize, wire::FullSchedule),
+    together: &Arc<BTreeSet<String>>,
+) -> Result<Put, Error> {
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let items = root.key("items");
+    let at = items.index(index);
+    let place = at.key("schedule_id");
+    let id = match body.base.schedule_id.as_deref() {
+        None => {
+            issues.add(&place, "required", "is required in a batch");
+            None
         }
-        let answers = self.carry_all(call, envelopes).await?;
-        let mut again = Vec::new();
-        for ((i, put), answer) in puts.into_iter().zip(answers) {
-            match answer {
-                Err(Refusal::Superseded) => again.push((i, put)),
-                Err(refusal) => set(results, i, Err(refusal.into())),
-                Ok(done) => set(results, i, written(&done)),
-            }
+        Some(text) => crate::convert::schedule_name(&mut issues, &place, text),
+    };
+    let expect = match body.base.revision.as_deref().map(str::parse::<Revision>) {
+        None => Expect::Any,
+        Some(Ok(revision)) => Expect::Revision(revision),
+        Some(Err(_)) => {
+            let detail = "is not a valid revision; use one that the API returned";
+            issues.add(&at.key("revision"), "invalid", detail);
+            Expect::Any
         }
-        Ok(again)
-    }
+    };
+    issues.finish()?;
+    let id: ScheduleId = id.ok_or(Refusal::ScheduleNotFound)?;
+    Ok(Put {
+        tenant: batch.tenant.clone(),
+        id,
+        body: Body::Whole(Box::new(body)),
+        expect,
+        of_body: expect != Expect::Any,
+        drops_pending: false,
+        purpose: batch.purpose.item(index),
+        together: Some(Arc::clone(together)),
+    })
+}
 
-    async fn put_singly(
-        self: &Arc<Self>,
-        batch: &Batch<'_>,
-        single: Vec<(usize, Put)>,
-        results: &mut [Option<ItemResult>],
-    ) -> Result<(), Error> {
-        let mut done = stream::iter(single.into_iter().map(|(i, put)| async move {
-            let done = self.put_schedule(batch.call, put).await;
-            (i, done.and_then(|done| written(&done)))
-        }))
-        .buffered(REPLACED_AT_ONCE);
-        while let Some((i, result)) = done.next().await {
-            set(results, i, result);
-        }
-        Ok(())
+/// Creates new schedules together; answers those that somebody else created meanwhile.
+async fn create_together(
+    api: &Arc<Api>,
+    call: &Call,
+    puts: Vec<(usize, Put)>,
+    envelopes: Vec<Envelope>,
+    results: &mut [Option<ItemResult>],
+) -> Result<Vec<(usize, Put)>, Error> {
+    if puts.is_empty() {
+        return Ok(Vec::new());
     }
+    let answers = api.carry_all(call, envelopes).await?;
+    let mut again = Vec::new();
+    for ((i, put), answer) in puts.into_iter().zip(answers) {
+        match answer {
+            Err(Refusal::Superseded) => again.push((i, put)),
+            Err(refusal) => set(results, i, Err(refusal.into())),
+            Ok(done) => set(results, i, written(&done)),
+        }
+    }
+    Ok(again)
+}
+
+async fn put_singly(
+    api: &Arc<Api>,
+    batch: &Batch<'_>,
+    single: Vec<(usize, Put)>,
+    results: &mut [Option<ItemResult>],
+) -> Result<(), Error> {
+    let mut done = stream::iter(single.into_iter().map(|(i, put)| async move {
+        let done = put_schedule(api, batch.call, put).await;
+        (i, done.and_then(|done| written(&done)))
+    }))
+    .buffered(REPLACED_AT_ONCE);
+    while let Some((i, result)) = done.next().await {
+        set(results, i, result);
+    }
+    Ok(())
 }
 
 fn set(results: &mut [Option<ItemResult>], index: usize, result: ItemResult) {

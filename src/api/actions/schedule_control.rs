@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::Api;
-use crate::actions::schedules::in_the_past;
+use crate::actions::schedules::{self, hold_schedule, in_the_past, is_due};
 use crate::actions::{Done, Purpose, ROUNDS};
 use crate::call::Call;
 use crate::convert::json::stored_json;
 use crate::convert::policy::overlap_kind;
 use crate::issues::{At, Issues};
 use crate::problem::Error;
+use crate::{Api, reads};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::Timestamp;
 use punctual_calendar::planner::{self, CatchUp, Decision};
@@ -19,161 +19,157 @@ use punctual_model::command::schedules::{
     DeleteSchedule, PauseSchedule, Plan, ResumeSchedule, ScheduleCommand, TriggerSchedule,
 };
 use punctual_model::schedule::ScheduleState;
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
-impl Api {
-    /// Deletes a schedule.
-    pub(crate) async fn delete_schedule(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ScheduleId),
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let expect = call.expect(None)?;
-        let target = (tenant.clone(), id.clone());
-        let cancel_open = match call.param("cancel_open")? {
-            None => None,
-            Some("request") => Some(wire::CancelMode::Request),
-            Some("now") => Some(wire::CancelMode::Now),
-            Some(other) => {
-                let detail = format!("{other:?} is not valid; use request or now");
-                return Err(Error::parameter("query:cancel_open", detail));
-            }
-        };
-        let delete = || {
-            ScheduleCommand::Delete(DeleteSchedule {
-                cancel_open,
-                ..DeleteSchedule::new(tenant, id, expect)
-            })
-        };
-        self.stop_schedule(call, target, purpose, || Ok(delete()))
-            .await
-    }
-
-    /// Pauses a schedule.
-    pub(crate) async fn pause_schedule(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ScheduleId),
-        until: Option<Timestamp>,
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let expect = call.expect(None)?;
-        let target = (tenant.clone(), id.clone());
-        let pause = || {
-            let now = self.leader.now().shown();
-            match until.filter(|until| *until <= now) {
-                Some(until) => Err(in_the_past("/until", until, now)),
-                None => Ok(ScheduleCommand::Pause(PauseSchedule {
-                    tenant,
-                    id,
-                    expect,
-                    until: until.map(Timestamp::logged),
-                })),
-            }
-        };
-        self.stop_schedule(call, target, purpose, pause).await
-    }
-
-    /// Carries a command that ends the firing of a schedule, after what is due was decided.
-    async fn stop_schedule(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ScheduleId),
-        purpose: &Purpose,
-        command: impl FnOnce() -> Result<ScheduleCommand, Error>,
-    ) -> Result<Done, Error> {
-        let _turn = self.hold_schedule(&tenant, &id).await;
-        if let Some(answer) = self.recall(purpose.key, tenant.as_str())? {
-            return Ok(Done::of(answer)?);
+/// Deletes a schedule.
+pub(crate) async fn delete_schedule(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ScheduleId),
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let expect = call.expect(None)?;
+    let target = (tenant.clone(), id.clone());
+    let cancel_open = match call.param("cancel_open")? {
+        None => None,
+        Some("request") => Some(wire::CancelMode::Request),
+        Some("now") => Some(wire::CancelMode::Now),
+        Some(other) => {
+            let detail = format!("{other:?} is not valid; use request or now");
+            return Err(Error::parameter("query:cancel_open", detail));
         }
-        let command = Command::Schedule(command()?);
-        let (no, present) = self.present(call, &tenant, &id)?;
-        let now = self.leader.now().shown();
-        if present.is_some_and(|(_, status)| Self::is_due(call, &status, now)) {
-            self.leader.settle(no, id).await?;
-        }
-        self.carry_or_refuse(call, purpose, command).await
-    }
+    };
+    let delete = || {
+        ScheduleCommand::Delete(DeleteSchedule {
+            cancel_open,
+            ..DeleteSchedule::new(tenant, id, expect)
+        })
+    };
+    stop_schedule(api, call, target, purpose, || Ok(delete())).await
+}
 
-    /// Lets a schedule go on.
-    pub(crate) async fn resume_schedule(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ScheduleId),
-        catch_up: CatchUp,
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let _turn = self.hold_schedule(&tenant, &id).await;
-        if let Some(answer) = self.recall(purpose.key, tenant.as_str())? {
-            return Ok(Done::of(answer)?);
-        }
-        let expect = call.expect(None)?;
-        for _ in 0..ROUNDS {
-            let (_, present) = self.present(call, &tenant, &id)?;
-            let (row, status) = present.ok_or(Refusal::ScheduleNotFound)?;
-            let compiled = self.compile(call, &tenant, (&row, &status))?;
-            let decision = match status.state {
-                ScheduleState::Paused(_) => {
-                    planner::plan_resume(&status, &compiled, self.leader.now().shown(), catch_up)
-                }
-                _ => Decision {
-                    steps: Vec::new(),
-                    plan: Plan {
-                        cursor: status.cursor,
-                        next: status.next,
-                    },
-                },
-            };
-            let command = ScheduleCommand::Resume(ResumeSchedule {
-                tenant: tenant.clone(),
-                id: id.clone(),
+/// Pauses a schedule.
+pub(crate) async fn pause_schedule(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ScheduleId),
+    until: Option<Timestamp>,
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let expect = call.expect(None)?;
+    let target = (tenant.clone(), id.clone());
+    let pause = || {
+        let now = api.leader.now().shown();
+        match until.filter(|until| *until <= now) {
+            Some(until) => Err(in_the_past("/until", until, now)),
+            None => Ok(ScheduleCommand::Pause(PauseSchedule {
+                tenant,
+                id,
                 expect,
-                seen: planner::seen(&row, &status),
-                plan: decision.plan,
-                steps: decision.steps,
-            });
-            let command = Command::Schedule(command);
-            match self.carry(call, purpose, command).await? {
-                Err(Refusal::Superseded) => {}
-                answer => return Ok(answer?),
-            }
+                until: until.map(Timestamp::logged),
+            })),
         }
-        Err(Refusal::Superseded.into())
-    }
+    };
+    stop_schedule(api, call, target, purpose, pause).await
+}
 
-    /// Fires a schedule by hand.
-    pub(crate) async fn trigger_schedule(
-        self: &Arc<Self>,
-        call: &Call,
-        (tenant, id): (TenantId, ScheduleId),
-        body: wire::TriggerSchedule,
-        purpose: &Purpose,
-    ) -> Result<Done, Error> {
-        let mut issues = Issues::default();
-        let root = At::Root;
-        let payload = body.payload.map(|json| {
-            stored_json(
-                &mut issues,
-                &root.key("payload"),
-                &json,
-                &limits::PAYLOAD_BYTES,
-            )
-        });
-        let overlap = body.overlap.map(overlap_kind);
-        issues.finish()?;
-        if let Some(answer) = self.recall(purpose.key, tenant.as_str())? {
-            return Ok(Done::of(answer)?);
-        }
-        let command = ScheduleCommand::Trigger(TriggerSchedule {
-            tenant,
-            id,
-            payload,
-            overlap,
-            traceparent: call.traceparent(),
+/// Carries a command that ends the firing of a schedule, after what is due was decided.
+async fn stop_schedule(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ScheduleId),
+    purpose: &Purpose,
+    command: impl FnOnce() -> Result<ScheduleCommand, Error>,
+) -> Result<Done, Error> {
+    let _turn = hold_schedule(api, &tenant, &id).await;
+    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
+        return Ok(Done::of(answer)?);
+    }
+    let command = Command::Schedule(command()?);
+    let (no, present) = schedules::present(api, call, &tenant, &id)?;
+    let now = api.leader.now().shown();
+    if present.is_some_and(|(_, status)| is_due(call, &status, now)) {
+        api.leader.settle(no, id).await?;
+    }
+    api.carry_or_refuse(call, purpose, command).await
+}
+
+/// Lets a schedule go on.
+pub(crate) async fn resume_schedule(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ScheduleId),
+    catch_up: CatchUp,
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let _turn = hold_schedule(api, &tenant, &id).await;
+    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
+        return Ok(Done::of(answer)?);
+    }
+    let expect = call.expect(None)?;
+    for _ in 0..ROUNDS {
+        let (_, present) = schedules::present(api, call, &tenant, &id)?;
+        let (row, status) = present.ok_or(Refusal::ScheduleNotFound)?;
+        let compiled = reads::compile(api, call, &tenant, (&row, &status))?;
+        let decision = match status.state {
+            ScheduleState::Paused(_) => {
+                planner::plan_resume(&status, &compiled, api.leader.now().shown(), catch_up)
+            }
+            _ => Decision {
+                steps: Vec::new(),
+                plan: Plan {
+                    cursor: status.cursor,
+                    next: status.next,
+                },
+            },
+        };
+        let command = ScheduleCommand::Resume(ResumeSchedule {
+            tenant: tenant.clone(),
+            id: id.clone(),
+            expect,
+            seen: planner::seen(&row, &status),
+            plan: decision.plan,
+            steps: decision.steps,
         });
         let command = Command::Schedule(command);
-        self.carry_or_refuse(call, purpose, command).await
+        match api.carry(call, purpose, command).await? {
+            Err(Refusal::Superseded) => {}
+            answer => return Ok(answer?),
+        }
     }
+    Err(Refusal::Superseded.into())
+}
+
+/// Fires a schedule by hand.
+pub(crate) async fn trigger_schedule(
+    api: &Arc<Api>,
+    call: &Call,
+    (tenant, id): (TenantId, ScheduleId),
+    body: wire::TriggerSchedule,
+    purpose: &Purpose,
+) -> Result<Done, Error> {
+    let mut issues = Issues::default();
+    let root = At::Root;
+    let payload = body.payload.map(|json| {
+        stored_json(
+            &mut issues,
+            &root.key("payload"),
+            &json,
+            &limits::PAYLOAD_BYTES,
+        )
+    });
+    let overlap = body.overlap.map(overlap_kind);
+    issues.finish()?;
+    if let Some(answer) = api.recall(purpose.key, tenant.as_str())? {
+        return Ok(Done::of(answer)?);
+    }
+    let command = ScheduleCommand::Trigger(TriggerSchedule {
+        tenant,
+        id,
+        payload,
+        overlap,
+        traceparent: call.traceparent(),
+    });
+    let command = Command::Schedule(command);
+    api.carry_or_refuse(call, purpose, command).await
 }

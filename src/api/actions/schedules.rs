@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::Api;
+use crate::actions::admin::defaults_of;
 use crate::actions::schedule_patch::{Patch, without_payload_text};
 use crate::actions::{Done, Purpose, ROUNDS};
 use crate::call::Call;
@@ -14,7 +15,7 @@ use crate::convert::schedule::{Definition, definition};
 use crate::issues::{At, Issues};
 use crate::locks::Held;
 use crate::problem::{Code, Error};
-use crate::reads::{tenant_no, total_open};
+use crate::reads::{self, tenant_no, total_open, view_schedule};
 use punctual_base::ids::{Revision, ScheduleId, TenantId, TenantNo};
 use punctual_base::rule::When;
 use punctual_base::time::{Millis, Timestamp};
@@ -67,270 +68,263 @@ pub enum Body {
 /// A schedule as the action read it.
 type Present = Option<(Schedule, ScheduleStatus)>;
 
-impl Api {
-    /// Waits for the turn of a schedule.
-    pub(super) async fn hold_schedule(&self, tenant: &TenantId, id: &ScheduleId) -> Held {
-        self.locks.hold(format!("schedule {tenant}/{id}")).await
-    }
+/// Waits for the turn of a schedule.
+pub(super) async fn hold_schedule(api: &Api, tenant: &TenantId, id: &ScheduleId) -> Held {
+    api.locks.hold(format!("schedule {tenant}/{id}")).await
+}
 
-    pub(super) fn present(
-        &self,
-        call: &Call,
-        tenant: &TenantId,
-        id: &ScheduleId,
-    ) -> Result<(TenantNo, Present), Error> {
-        let reader = self.state(call);
-        let no = tenant_no(&reader, tenant)?;
-        Ok((no, reader.schedule(no, id)?))
-    }
+pub(super) fn present(
+    api: &Api,
+    call: &Call,
+    tenant: &TenantId,
+    id: &ScheduleId,
+) -> Result<(TenantNo, Present), Error> {
+    let reader = api.state(call);
+    let no = tenant_no(&reader, tenant)?;
+    Ok((no, reader.schedule(no, id)?))
+}
 
-    /// Whether something is due that must be decided before the schedule changes. Nobody decides anything on the copy of a
-    /// dry run: there it stays due, and what is planned begins after it all the same.
-    pub(crate) fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
-        call.rehearsal.is_none() && status.next.is_some_and(|next| next.due_at <= now)
-    }
+/// Whether something is due that must be decided before the schedule changes. Nobody decides anything on the copy of a
+/// dry run: there it stays due, and what is planned begins after it all the same.
+pub(crate) fn is_due(call: &Call, status: &ScheduleStatus, now: Timestamp) -> bool {
+    call.rehearsal.is_none() && status.next.is_some_and(|next| next.due_at <= now)
+}
 
-    /// Creates or replaces a schedule, after what is due of the present one was decided.
-    pub(crate) async fn put_schedule(
-        self: &Arc<Self>,
-        call: &Call,
-        put: Put,
-    ) -> Result<Done, Error> {
-        let _turn = self.hold_schedule(&put.tenant, &put.id).await;
-        if let Some(answer) = self.recall(put.purpose.key, put.tenant.as_str())? {
-            return Ok(Done::of(answer)?);
+/// Creates or replaces a schedule, after what is due of the present one was decided.
+pub(crate) async fn put_schedule(api: &Arc<Api>, call: &Call, put: Put) -> Result<Done, Error> {
+    let _turn = hold_schedule(api, &put.tenant, &put.id).await;
+    if let Some(answer) = api.recall(put.purpose.key, put.tenant.as_str())? {
+        return Ok(Done::of(answer)?);
+    }
+    for _ in 0..ROUNDS {
+        let Some(command) = plan_put(api, call, &put)? else {
+            let (no, _) = present(api, call, &put.tenant, &put.id)?;
+            api.leader.settle(no, put.id.clone()).await?;
+            continue;
+        };
+        let command = Command::Schedule(ScheduleCommand::Put(Box::new(command)));
+        match api.carry(call, &put.purpose, command).await? {
+            Err(Refusal::Superseded) => {}
+            answer => return Ok(answer?),
         }
-        for _ in 0..ROUNDS {
-            let Some(command) = self.plan_put(call, &put)? else {
-                let (no, _) = self.present(call, &put.tenant, &put.id)?;
-                self.leader.settle(no, put.id.clone()).await?;
-                continue;
+    }
+    Err(Refusal::Superseded.into())
+}
+
+/// Validates and plans a put. `None`: something of the present schedule is due and must be decided first.
+pub(crate) fn plan_put(api: &Api, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
+    plan_over(api, call, put, present(api, call, &put.tenant, &put.id)?)
+}
+
+/// The same over what was read already.
+pub(super) fn plan_over(
+    api: &Api,
+    call: &Call,
+    put: &Put,
+    (no, present): (TenantNo, Present),
+) -> Result<Option<PutSchedule>, Error> {
+    if let Some((row, _)) = &present
+        && !call.rights.reaches_work_in(&api.state(call), row.queue)
+    {
+        let detail = "a schedule with this name exists in a queue that the token cannot access";
+        return Err(Error::new(Code::QueueNotAllowed, detail));
+    }
+    let now = api.leader.now().shown();
+    let body = match &put.body {
+        Body::Whole(body) => wire::FullSchedule::clone(body),
+        Body::Patched(patch) => {
+            let (row, status) = present.as_ref().ok_or(Refusal::ScheduleNotFound)?;
+            let view = view_schedule(api, call, &put.tenant, (row, status));
+            let stored = view.show(status, total_open(status), false);
+            match call.rights.sees_payloads() {
+                true => patch.onto(&stored)?,
+                false => patch.onto_hidden(&stored)?,
+            }
+        }
+    };
+    let almanac = Arc::clone(&api.state(call).almanac);
+    let definition = define(
+        api,
+        (&put.tenant, &put.id),
+        (&almanac, no),
+        body,
+        present.as_ref(),
+        now,
+    );
+    let definition = definition.map_err(|error| match put.body {
+        Body::Patched(_) if !call.rights.sees_payloads() => without_payload_text(error),
+        _ => error,
+    })?;
+    let basis = almanac.basis(no, &definition.spec.rule);
+    check_references(
+        api,
+        call,
+        (put, no),
+        &definition,
+        present.as_ref().map(|(row, _)| row),
+    )?;
+    let Some((row, status)) = &present else {
+        return planned(api, call, put, (definition, basis), None, now).map(Some);
+    };
+    let queue = api
+        .state(call)
+        .queue_numbers
+        .get(&definition.queue)
+        .copied();
+    let is_same = row.spec == definition.spec && queue == Some(row.queue);
+    if !is_same && !put.drops_pending && is_due(call, status, now) {
+        return Ok(None);
+    }
+    let present = Some((row, status, is_same));
+    planned(api, call, put, (definition, basis), present, now).map(Some)
+}
+
+/// Checks the queues and parents that a definition names.
+fn check_references(
+    api: &Api,
+    call: &Call,
+    (put, no): (&Put, TenantNo),
+    definition: &Definition,
+    former: Option<&Schedule>,
+) -> Result<(), Error> {
+    call.reaches_queue(&definition.queue)?;
+    if let Some(notify) = &definition.spec.template.notify {
+        call.reaches_queue(&notify.queue)?;
+    }
+    if definition.spec.rule.parents().is_none() {
+        return Ok(());
+    }
+    let rules = (&definition.spec.rule, former.map(|row| &row.spec.rule));
+    // A schedule that names itself is rejected later, as a cycle.
+    let is_coming = |id: &ScheduleId| {
+        *id == put.id
+            || put
+                .together
+                .as_ref()
+                .is_none_or(|names| names.contains(id.as_str()))
+    };
+    check_parents((&api.state(call), &call.rights), no, rules, is_coming)
+}
+
+fn define(
+    api: &Api,
+    (tenant, id): (&TenantId, &ScheduleId),
+    (almanac, no): (&Almanac, TenantNo),
+    mut full: wire::FullSchedule,
+    present: Option<&(Schedule, ScheduleStatus)>,
+    now: Timestamp,
+) -> Result<Definition, Error> {
+    let mut issues = Issues::default();
+    let name = identity(tenant, id);
+    let context = RuleContext {
+        zones: &api.compiler.zones(almanac),
+        calendars: &|name| api.compiler.calendar(almanac, no, name),
+        now,
+        previous: present.map(|(row, _)| &row.spec.rule),
+        identity: &name,
+    };
+    let body = &mut full.base;
+    if let Some(defaults) = defaults_of(api, body.queue.as_deref()) {
+        body.priority = body.priority.or(defaults.priority);
+        body.retry = body.retry.take().or(defaults.retry);
+        body.timeouts = body.timeouts.take().or(defaults.timeouts);
+    }
+    let stored = present.map(|(row, _)| &row.spec.template);
+    let outdated = Outdated::take(body, stored);
+    let found = definition(&mut issues, &At::Root, full, (tenant, id), context);
+    issues.finish_with(found.map(|found| outdated.put_back(found)))
+}
+
+fn planned(
+    api: &Api,
+    call: &Call,
+    put: &Put,
+    (definition, mut basis): (Definition, Revision),
+    present: Option<(&Schedule, &ScheduleStatus, bool)>,
+    now: Timestamp,
+) -> Result<PutSchedule, Error> {
+    let mut dropped = Vec::new();
+    let mut kept = None;
+    let plan = match present {
+        Some((_, status, true)) => Plan {
+            cursor: status.cursor,
+            next: status.next,
+        },
+        Some((row, status, false)) => {
+            let plan = if let Some(record) = dropped_record(api, call, put, row, status, now)? {
+                dropped.push(record);
+                planner::plan_dropped(status, &definition.compiled, now)
+            } else if goes_on(row, status, &definition, now) {
+                basis = status.basis;
+                Plan {
+                    cursor: status.cursor,
+                    next: status.next,
+                }
+            } else {
+                let former = reads::compile(api, call, &put.tenant, (row, status))?;
+                let remains = planner::remains(status, &former, now);
+                (dropped, kept) = (remains.skipped, remains.kept);
+                planner::plan_put(Some(status), &definition.spec, &definition.compiled, now)
             };
-            let command = Command::Schedule(ScheduleCommand::Put(Box::new(command)));
-            match self.carry(call, &put.purpose, command).await? {
-                Err(Refusal::Superseded) => {}
-                answer => return Ok(answer?),
-            }
-        }
-        Err(Refusal::Superseded.into())
-    }
-
-    /// Validates and plans a put. `None`: something of the present schedule is due and must be decided first.
-    pub(crate) fn plan_put(&self, call: &Call, put: &Put) -> Result<Option<PutSchedule>, Error> {
-        self.plan_over(call, put, self.present(call, &put.tenant, &put.id)?)
-    }
-
-    /// The same over what was read already.
-    pub(super) fn plan_over(
-        &self,
-        call: &Call,
-        put: &Put,
-        (no, present): (TenantNo, Present),
-    ) -> Result<Option<PutSchedule>, Error> {
-        if let Some((row, _)) = &present
-            && !call.rights.reaches_work_in(&self.state(call), row.queue)
-        {
-            let detail = "a schedule with this name exists in a queue that the token cannot access";
-            return Err(Error::new(Code::QueueNotAllowed, detail));
-        }
-        let now = self.leader.now().shown();
-        let body = match &put.body {
-            Body::Whole(body) => wire::FullSchedule::clone(body),
-            Body::Patched(patch) => {
-                let (row, status) = present.as_ref().ok_or(Refusal::ScheduleNotFound)?;
-                let view = self.view_schedule(call, &put.tenant, (row, status));
-                let stored = view.show(status, total_open(status), false);
-                match call.rights.sees_payloads() {
-                    true => patch.onto(&stored)?,
-                    false => patch.onto_hidden(&stored)?,
-                }
-            }
-        };
-        let almanac = Arc::clone(&self.state(call).almanac);
-        let definition = self.define(
-            (&put.tenant, &put.id),
-            (&almanac, no),
-            body,
-            present.as_ref(),
-            now,
-        );
-        let definition = definition.map_err(|error| match put.body {
-            Body::Patched(_) if !call.rights.sees_payloads() => without_payload_text(error),
-            _ => error,
-        })?;
-        let basis = almanac.basis(no, &definition.spec.rule);
-        self.check_references(
-            call,
-            (put, no),
-            &definition,
-            present.as_ref().map(|(row, _)| row),
-        )?;
-        let Some((row, status)) = &present else {
-            return self
-                .planned(call, put, (definition, basis), None, now)
-                .map(Some);
-        };
-        let queue = self
-            .state(call)
-            .queue_numbers
-            .get(&definition.queue)
-            .copied();
-        let is_same = row.spec == definition.spec && queue == Some(row.queue);
-        if !is_same && !put.drops_pending && Self::is_due(call, status, now) {
-            return Ok(None);
-        }
-        let present = Some((row, status, is_same));
-        self.planned(call, put, (definition, basis), present, now)
-            .map(Some)
-    }
-
-    /// Checks the queues and parents that a definition names.
-    fn check_references(
-        &self,
-        call: &Call,
-        (put, no): (&Put, TenantNo),
-        definition: &Definition,
-        former: Option<&Schedule>,
-    ) -> Result<(), Error> {
-        call.reaches_queue(&definition.queue)?;
-        if let Some(notify) = &definition.spec.template.notify {
-            call.reaches_queue(&notify.queue)?;
-        }
-        if definition.spec.rule.parents().is_none() {
-            return Ok(());
-        }
-        let rules = (&definition.spec.rule, former.map(|row| &row.spec.rule));
-        // A schedule that names itself is rejected later, as a cycle.
-        let is_coming = |id: &ScheduleId| {
-            *id == put.id
-                || put
-                    .together
-                    .as_ref()
-                    .is_none_or(|names| names.contains(id.as_str()))
-        };
-        check_parents((&self.state(call), &call.rights), no, rules, is_coming)
-    }
-
-    fn define(
-        &self,
-        (tenant, id): (&TenantId, &ScheduleId),
-        (almanac, no): (&Almanac, TenantNo),
-        mut full: wire::FullSchedule,
-        present: Option<&(Schedule, ScheduleStatus)>,
-        now: Timestamp,
-    ) -> Result<Definition, Error> {
-        let mut issues = Issues::default();
-        let name = identity(tenant, id);
-        let context = RuleContext {
-            zones: &self.compiler.zones(almanac),
-            calendars: &|name| self.compiler.calendar(almanac, no, name),
-            now,
-            previous: present.map(|(row, _)| &row.spec.rule),
-            identity: &name,
-        };
-        let body = &mut full.base;
-        if let Some(defaults) = self.defaults_of(body.queue.as_deref()) {
-            body.priority = body.priority.or(defaults.priority);
-            body.retry = body.retry.take().or(defaults.retry);
-            body.timeouts = body.timeouts.take().or(defaults.timeouts);
-        }
-        let stored = present.map(|(row, _)| &row.spec.template);
-        let outdated = Outdated::take(body, stored);
-        let found = definition(&mut issues, &At::Root, full, (tenant, id), context);
-        issues.finish_with(found.map(|found| outdated.put_back(found)))
-    }
-
-    fn planned(
-        &self,
-        call: &Call,
-        put: &Put,
-        (definition, mut basis): (Definition, Revision),
-        present: Option<(&Schedule, &ScheduleStatus, bool)>,
-        now: Timestamp,
-    ) -> Result<PutSchedule, Error> {
-        let mut dropped = Vec::new();
-        let mut kept = None;
-        let plan = match present {
-            Some((_, status, true)) => Plan {
-                cursor: status.cursor,
-                next: status.next,
-            },
-            Some((row, status, false)) => {
-                let plan = if let Some(record) = self.dropped(call, put, row, status, now)? {
-                    dropped.push(record);
-                    planner::plan_dropped(status, &definition.compiled, now)
-                } else if goes_on(row, status, &definition, now) {
-                    basis = status.basis;
-                    Plan {
-                        cursor: status.cursor,
-                        next: status.next,
-                    }
-                } else {
-                    let former = self.compile(call, &put.tenant, (row, status))?;
-                    let remains = planner::remains(status, &former, now);
-                    (dropped, kept) = (remains.skipped, remains.kept);
-                    planner::plan_put(Some(status), &definition.spec, &definition.compiled, now)
-                };
-                if !matches!(status.state, ScheduleState::Paused(_)) {
-                    check_future(&definition, &plan, now)?;
-                }
-                plan
-            }
-            None => {
-                let plan = planner::plan_put(None, &definition.spec, &definition.compiled, now);
+            if !matches!(status.state, ScheduleState::Paused(_)) {
                 check_future(&definition, &plan, now)?;
-                plan
             }
-        };
-        let expect = match present {
-            None if put.of_body => Expect::Absent,
-            Some((row, _, true)) if put.of_body => Expect::Revision(row.revision),
-            _ => put.expect,
-        };
-        Ok(PutSchedule {
-            tenant: put.tenant.clone(),
-            id: put.id.clone(),
-            queue: definition.queue,
-            spec: definition.spec,
-            plan,
-            seen: present.map(|(row, status, _)| planner::seen(row, status)),
-            expect,
-            dropped,
-            kept,
-            basis,
-        })
-    }
+            plan
+        }
+        None => {
+            let plan = planner::plan_put(None, &definition.spec, &definition.compiled, now);
+            check_future(&definition, &plan, now)?;
+            plan
+        }
+    };
+    let expect = match present {
+        None if put.of_body => Expect::Absent,
+        Some((row, _, true)) if put.of_body => Expect::Revision(row.revision),
+        _ => put.expect,
+    };
+    Ok(PutSchedule {
+        tenant: put.tenant.clone(),
+        id: put.id.clone(),
+        queue: definition.queue,
+        spec: definition.spec,
+        plan,
+        seen: present.map(|(row, status, _)| planner::seen(row, status)),
+        expect,
+        dropped,
+        kept,
+        basis,
+    })
+}
 
-    /// The record of undecided occurrences that `pending=drop` gives up.
-    fn dropped(
-        &self,
-        call: &Call,
-        put: &Put,
-        row: &Schedule,
-        status: &ScheduleStatus,
-        now: Timestamp,
-    ) -> Result<Option<SkipRecord>, Error> {
-        let due = status
-            .next
-            .filter(|next| put.drops_pending && next.due_at <= now);
-        let Some(first) = due else { return Ok(None) };
-        let former = self.compile(call, &put.tenant, (row, status))?;
-        let end = now.plus(Millis(1));
-        let count = former.count(first.nominal_at, end, DROPPED_COUNT_MAX);
-        let last = former
-            .prev(end)
-            .map_or(first.nominal_at, |fire| fire.nominal);
-        Ok(Some(SkipRecord {
-            from: first.nominal_at,
-            to: last.max(first.nominal_at),
-            count: count.n.max(1),
-            at_least: count.at_least,
-            reason: SkipReason::Superseded,
-            blocker: None,
-            local: None,
-            parent: None,
-        }))
-    }
+/// The record of undecided occurrences that `pending=drop` gives up.
+fn dropped_record(
+    api: &Api,
+    call: &Call,
+    put: &Put,
+    row: &Schedule,
+    status: &ScheduleStatus,
+    now: Timestamp,
+) -> Result<Option<SkipRecord>, Error> {
+    let due = status
+        .next
+        .filter(|next| put.drops_pending && next.due_at <= now);
+    let Some(first) = due else { return Ok(None) };
+    let former = reads::compile(api, call, &put.tenant, (row, status))?;
+    let end = now.plus(Millis(1));
+    let count = former.count(first.nominal_at, end, DROPPED_COUNT_MAX);
+    let last = former
+        .prev(end)
+        .map_or(first.nominal_at, |fire| fire.nominal);
+    Ok(Some(SkipRecord {
+        from: first.nominal_at,
+        to: last.max(first.nominal_at),
+        count: count.n.max(1),
+        at_least: count.at_least,
+        reason: SkipReason::Superseded,
+        blocker: None,
+        local: None,
+        parent: None,
+    }))
 }
 
 /// Whether an edit leaves the rule alone, so that what is planned (or was missed in a pause) stays as it is.

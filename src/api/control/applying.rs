@@ -4,12 +4,14 @@
 
 use std::sync::Arc;
 
-use super::planning::about;
+use super::native::{self, plan_item};
 use super::rollout::{self, Next};
-use super::{as_leader, hidden_from_approver, may_change, native, person, shown};
+use super::{as_leader, hidden_from_approver, may_change, repairs, shown};
 use crate::Api;
+use crate::access::person;
 use crate::actions::{Purpose, ROUNDS};
 use crate::call::Call;
+use crate::control::manifest::about;
 use crate::problem::{Code, Error};
 use punctual_base::time::Millis;
 use punctual_model::command::control::{
@@ -138,7 +140,7 @@ impl<'a> Decision<'a> {
             let (hash, copy) = (self.hash.clone(), self.call.rehearsal.clone());
             let news = self.api.long_read(move |api| {
                 let now = api.leader.now();
-                let checker = api.checker(now)?;
+                let checker = native::checker(api, now)?;
                 let copy = copy.map_or_else(|| api.replica.rehearsal().map(Arc::new), Ok)?;
                 let reader = copy.read();
                 let registry = reader.registry();
@@ -153,7 +155,8 @@ impl<'a> Decision<'a> {
                 )? {
                     return Ok(Some(PlanReview::Stale(name)));
                 }
-                let evaluation = checker.evaluate(
+                let evaluation = repairs::evaluate(
+                    &checker,
                     registry,
                     &registry.state()?,
                     &plan.frozen.collection,
@@ -221,7 +224,7 @@ impl<'a> Decision<'a> {
     async fn step(&self, plan: ChangePlan, max: usize) -> Result<(), Error> {
         let (api, call, seen) = (self.api, self.call.clone(), plan.applied);
         let (first, items) = api
-            .long_read(move |api| api.next_items(&call, &plan, max))
+            .long_read(move |api| next_items(api, &call, &plan, max))
             .await?;
         if items.is_empty() {
             let due = native::schedule(&api.state(self.call), &first)?;
@@ -253,24 +256,22 @@ fn stopped(name: &ResourceName, applied: u32, error: Error) -> Error {
     about(name, Error { detail, ..error })
 }
 
-impl Api {
-    /// The resource that is next, and the items of a step from it on; none if something of it is due.
-    fn next_items(
-        &self,
-        call: &Call,
-        plan: &ChangePlan,
-        max: usize,
-    ) -> Result<(ResourceName, Vec<PlanItem>), Error> {
-        let changes = self.state(call).registry().part_from(plan, plan.applied)?;
-        let first = changes.first().ok_or(Refusal::Superseded)?.name.clone();
-        let mut items = Vec::new();
-        for change in changes.iter().take(max) {
-            match self.plan_item(call, change) {
-                Ok(Some(item)) => items.push(item),
-                Ok(None) => break,
-                Err(error) => return Err(stopped(&change.name, plan.applied, error)),
-            }
+/// The resource that is next, and the items of a step from it on; none if something of it is due.
+fn next_items(
+    api: &Api,
+    call: &Call,
+    plan: &ChangePlan,
+    max: usize,
+) -> Result<(ResourceName, Vec<PlanItem>), Error> {
+    let changes = api.state(call).registry().part_from(plan, plan.applied)?;
+    let first = changes.first().ok_or(Refusal::Superseded)?.name.clone();
+    let mut items = Vec::new();
+    for change in changes.iter().take(max) {
+        match plan_item(api, call, change) {
+            Ok(Some(item)) => items.push(item),
+            Ok(None) => break,
+            Err(error) => return Err(stopped(&change.name, plan.applied, error)),
         }
-        Ok((first, items))
     }
+    Ok((first, items))
 }

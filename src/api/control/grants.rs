@@ -41,84 +41,80 @@ const OPEN: &[&str] = &[
     "steerResource",
 ];
 
-/// Whether a token with granted collections can use the route.
-pub(crate) fn is_open(route: &Route) -> bool {
-    OPEN.contains(&route.id)
+/// Lets a route of the control plane accept tokens with grants, and checks the plan or resource in its path.
+pub(crate) fn guarded(route: Route) -> Route {
+    Route {
+        takes_grants: OPEN.contains(&route.id),
+        guard: Some(check_granted),
+        ..route
+    }
 }
 
-impl Rights {
-    pub(crate) fn has_grants(&self) -> bool {
-        self.token
-            .as_ref()
-            .is_some_and(|token| !token.spec.collections.is_empty())
-    }
+fn is_granted(rights: &Rights, name: &str, list: fn(&TokenSpec) -> &[String]) -> bool {
+    let mut granted = rights.token.iter().flat_map(|token| list(&token.spec));
+    rights.is_whole() || granted.any(|pattern| covers(pattern, name))
+}
 
-    fn is_granted(&self, name: &str, list: fn(&TokenSpec) -> &[String]) -> bool {
-        let mut granted = self.token.iter().flat_map(|token| list(&token.spec));
-        self.is_whole() || granted.any(|pattern| covers(pattern, name))
-    }
+fn reaches_collection(rights: &Rights, name: &str) -> bool {
+    is_granted(rights, name, |spec| &spec.collections)
+}
 
-    fn reaches_collection(&self, name: &str) -> bool {
-        self.is_granted(name, |spec| &spec.collections)
-    }
+pub(crate) fn reaches_provider(rights: &Rights, name: &str) -> bool {
+    name == NATIVE || is_granted(rights, name, |spec| &spec.providers)
+}
 
-    pub(crate) fn reaches_provider(&self, name: &str) -> bool {
-        name == NATIVE || self.is_granted(name, |spec| &spec.providers)
+/// Why the token cannot use a resource in this state.
+fn objection(rights: &Rights, name: &ResourceName, state: &DesiredState) -> Option<&'static str> {
+    if rights.is_whole() {
+        return None;
     }
+    let reaches_queue = || {
+        let spec: Value = serde_json::from_str(&state.spec).unwrap_or_default();
+        name.kind == ResourceKind::Schedule
+            && (state.foreign.is_some()
+                || rights.reaches_queue(spec["queue"].as_str().unwrap_or("default")))
+    };
+    if !matches!(
+        name.kind,
+        ResourceKind::Schedule | ResourceKind::Calendar | ResourceKind::Channel
+    ) {
+        Some(
+            "a token that is limited to some tenants can manage only schedules, calendars and channels",
+        )
+    } else if !name.tenant().is_some_and(|it| rights.reaches_tenant(it)) {
+        Some("the token cannot access this tenant")
+    } else if !reaches_provider(rights, &state.provider) {
+        Some("the token was not granted this provider (--for-provider)")
+    } else if !rights.reaches_all_queues() && !reaches_queue() {
+        Some("the token cannot access all queues that this resource affects")
+    } else {
+        None
+    }
+}
 
-    /// Why the token cannot use a resource in this state.
-    fn objection(&self, name: &ResourceName, state: &DesiredState) -> Option<&'static str> {
-        if self.is_whole() {
-            return None;
-        }
-        let reaches_queue = || {
-            let spec: Value = serde_json::from_str(&state.spec).unwrap_or_default();
-            name.kind == ResourceKind::Schedule
-                && (state.foreign.is_some()
-                    || self.reaches_queue(spec["queue"].as_str().unwrap_or("default")))
-        };
-        if !matches!(
-            name.kind,
-            ResourceKind::Schedule | ResourceKind::Calendar | ResourceKind::Channel
-        ) {
-            Some(
-                "a token that is limited to some tenants can manage only schedules, calendars and channels",
-            )
-        } else if !name.tenant().is_some_and(|it| self.reaches_tenant(it)) {
-            Some("the token cannot access this tenant")
-        } else if !self.reaches_provider(&state.provider) {
-            Some("the token was not granted this provider (--for-provider)")
-        } else if !self.reaches_all_queues() && !reaches_queue() {
-            Some("the token cannot access all queues that this resource affects")
-        } else {
-            None
-        }
-    }
+pub(crate) fn reaches_resource(rights: &Rights, row: &ResourceSpec) -> bool {
+    reaches_collection(rights, &row.collection)
+        && objection(rights, &row.name, &row.desired).is_none()
+}
 
-    pub(crate) fn reaches_resource(&self, row: &ResourceSpec) -> bool {
-        self.reaches_collection(&row.collection)
-            && self.objection(&row.name, &row.desired).is_none()
-    }
+fn objection_to_change(rights: &Rights, change: &PlannedChange) -> Option<&'static str> {
+    let mut sides = change.before.iter().chain(&change.after);
+    sides.find_map(|side| objection(rights, &change.name, side))
+}
 
-    fn objection_to_change(&self, change: &PlannedChange) -> Option<&'static str> {
-        let mut sides = change.before.iter().chain(&change.after);
-        sides.find_map(|side| self.objection(&change.name, side))
+/// A plan is visible only as a whole.
+pub(crate) fn reaches_plan(
+    rights: &Rights,
+    registry: Registry<'_>,
+    plan: &ChangePlan,
+) -> Result<bool, Error> {
+    if rights.is_whole() || !reaches_collection(rights, &plan.frozen.collection) {
+        return Ok(rights.is_whole());
     }
-
-    /// A plan is visible only as a whole.
-    pub(crate) fn reaches_plan(
-        &self,
-        registry: Registry<'_>,
-        plan: &ChangePlan,
-    ) -> Result<bool, Error> {
-        if self.is_whole() || !self.reaches_collection(&plan.frozen.collection) {
-            return Ok(self.is_whole());
-        }
-        let changes = registry.changes(plan)?;
-        Ok(changes
-            .iter()
-            .all(|change| self.objection_to_change(change).is_none()))
-    }
+    let changes = registry.changes(plan)?;
+    Ok(changes
+        .iter()
+        .all(|change| objection_to_change(rights, change).is_none()))
 }
 
 fn forbidden(name: &ResourceName, why: &str) -> Error {
@@ -129,7 +125,7 @@ fn forbidden(name: &ResourceName, why: &str) -> Error {
 }
 
 pub(super) fn check_collection(rights: &Rights, collection: &str) -> Result<(), Error> {
-    if rights.reaches_collection(collection) {
+    if reaches_collection(rights, collection) {
         return Ok(());
     }
     let detail = format!(
@@ -149,7 +145,7 @@ pub(super) fn check_request(
     }
     check_collection(rights, &request.collection)?;
     for (name, wanted) in &request.wanted {
-        if let Some(why) = wanted.as_ref().and_then(|it| rights.objection(name, it)) {
+        if let Some(why) = wanted.as_ref().and_then(|it| objection(rights, name, it)) {
             return Err(forbidden(name, why));
         }
         let job = wanted
@@ -164,7 +160,7 @@ pub(super) fn check_request(
         {
             if registry
                 .resource(holder)?
-                .is_some_and(|row| !rights.reaches_resource(&row))
+                .is_some_and(|row| !reaches_resource(rights, &row))
             {
                 return Err(forbidden(
                     name,
@@ -179,9 +175,7 @@ pub(super) fn check_request(
 /// An adoption also changes an object that no manifest describes.
 pub(super) fn check_changes(rights: &Rights, changes: &[PlannedChange]) -> Result<(), Error> {
     changes.iter().try_for_each(|change| {
-        rights
-            .objection_to_change(change)
-            .map_or(Ok(()), |why| Err(forbidden(&change.name, why)))
+        objection_to_change(rights, change).map_or(Ok(()), |why| Err(forbidden(&change.name, why)))
     })
 }
 
@@ -193,7 +187,7 @@ pub(super) fn check_names(
     resource: Option<&String>,
 ) -> Result<(), Error> {
     if let Some(id) = plan
-        && !rights.reaches_plan(registry, &shown::plan_row(registry, id)?)?
+        && !reaches_plan(rights, registry, &shown::plan_row(registry, id)?)?
     {
         return Err(ControlRefusal::PlanNotFound.into());
     }
@@ -203,19 +197,17 @@ pub(super) fn check_names(
         .transpose()?
         .flatten()
     {
-        Some(row) if !rights.reaches_resource(&row) => Err(shown::no_resource()),
+        Some(row) if !reaches_resource(rights, &row) => Err(shown::no_resource()),
         _ => Ok(()),
     }
 }
 
-impl Api {
-    /// Checks the plan or resource in the path of a request.
-    pub(crate) fn check_granted(&self, call: &Call) -> Result<(), Error> {
-        let (plan, resource) = (call.path.get("plan"), call.path.get("resource"));
-        if call.rights.is_whole() || plan.or(resource).is_none() {
-            return Ok(());
-        }
-        let (view, ..) = self.replica.view();
-        check_names(&call.rights, Registry(view.as_ref()), plan, resource)
+/// Checks the plan or resource in the path of a request.
+pub(crate) fn check_granted(api: &Api, call: &Call) -> Result<(), Error> {
+    let (plan, resource) = (call.path.get("plan"), call.path.get("resource"));
+    if call.rights.is_whole() || plan.or(resource).is_none() {
+        return Ok(());
     }
+    let (view, ..) = api.replica.view();
+    check_names(&call.rights, Registry(view.as_ref()), plan, resource)
 }

@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 
 use super::shown::{self, attribution};
-use super::{expressions, runs};
+use super::{expressions, grants, runs};
 use crate::access::Rights;
 use crate::problem::Error;
 use punctual_base::time::Timestamp;
@@ -270,7 +270,10 @@ impl Onlooker<'_> {
                 after.as_ref(),
                 limits::PAGE_SIZE.longest(),
             )?;
-            for spec in page.iter().filter(|it| self.rights.reaches_resource(it)) {
+            for spec in page
+                .iter()
+                .filter(|it| grants::reaches_resource(self.rights, it))
+            {
                 if visit(spec, self.health(spec)?)?.is_break() {
                     return Ok(());
                 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::manifest::{Checker, value};
-use super::planning::about;
+use crate::control::manifest::about;
 use crate::convert::queue::defaults_out;
 use crate::problem::Error;
 use punctual_model::control::{DesiredState, NATIVE, ResourceKind, ResourceName};

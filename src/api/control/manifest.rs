@@ -12,13 +12,12 @@ use serde_json::{Value, json};
 
 use super::{channels, foreign, policy, provider};
 use crate::body;
+use crate::convert::calendar;
 use crate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
 use crate::convert::rule::RuleContext;
 use crate::convert::schedule::{Definition, definition, spec_out};
-use crate::handlers::calendars;
 use crate::issues::{At, Issues};
-use crate::problem::Error;
-use crate::reply::unwritable;
+use crate::problem::{Error, unwritable};
 use punctual_base::ids::{CalendarId, InvalidName, QueueId, ScheduleId, TenantId};
 use punctual_base::rule::CalendarSpec;
 use punctual_base::time::Timestamp;
@@ -278,10 +277,10 @@ impl Checker {
                 )
             }
             ResourceKind::Calendar => {
-                let spec = calendars::spec(body::read(text.as_bytes())?, &calendar_id(name)?.1)?;
+                let spec = calendar::spec(body::read(text.as_bytes())?, &calendar_id(name)?.1)?;
                 (
-                    value(&calendars::spec_out(&spec))?,
-                    value(&calendars::spec_out(&CalendarSpec::default()))?,
+                    value(&calendar::spec_out(&spec))?,
+                    value(&calendar::spec_out(&CalendarSpec::default()))?,
                 )
             }
             ResourceKind::Schedule => (
@@ -357,5 +356,12 @@ impl Checker {
             context,
         );
         issues.finish_with(found)
+    }
+}
+
+pub(crate) fn about(name: &ResourceName, error: Error) -> Error {
+    Error {
+        detail: format!("{name}: {}", error.detail.trim_start_matches(": ")),
+        ..error
     }
 }

@@ -3,17 +3,18 @@
 use serde_json::Value;
 
 use super::manifest::{Checker, calendar_id, converted, id, schedule_id, value};
+use super::provider::provider_item;
 use super::{channels, policy};
-use crate::actions::Purpose;
-use crate::actions::schedules::{Body, Put};
+use crate::actions::schedules::{Body, Put, is_due};
+use crate::actions::{self, Purpose};
 use crate::call::Call;
+use crate::convert::calendar;
 use crate::convert::lease::queue_name_of;
 use crate::convert::queue::{queue_spec, queue_spec_out, tenant_spec, tenant_spec_out};
 use crate::convert::schedule::spec_out;
-use crate::handlers::calendars;
 use crate::issues::At;
 use crate::problem::Error;
-use crate::{Api, body};
+use crate::{Api, body, reads};
 use punctual_base::ids::{QueueId, Revision, TenantId};
 use punctual_calendar::ZoneData;
 use punctual_calendar::planner::{self, CatchUp};
@@ -77,7 +78,7 @@ pub(super) fn observe(
                 .tenant_numbers
                 .get(&tenant)
                 .and_then(|no| reader.almanac.versions(*no, id.as_str()).first());
-            row.map(|row| (row.revision, value(&calendars::spec_out(&row.spec))))
+            row.map(|row| (row.revision, value(&calendar::spec_out(&row.spec))))
         }
         ResourceKind::Channel => channels::observe(reader, name),
         ResourceKind::Policy | ResourceKind::Provider => None,
@@ -101,194 +102,191 @@ fn whole(spec: &str) -> Result<Box<punctual_wire::FullSchedule>, Error> {
     Ok(Box::new(full))
 }
 
-impl Api {
-    pub(crate) fn active_zones(&self) -> ZoneData {
-        let almanac = self.replica.resident().almanac.clone();
-        self.compiler.zones(&almanac)
-    }
+pub(crate) fn active_zones(api: &Api) -> ZoneData {
+    let almanac = api.replica.resident().almanac.clone();
+    api.compiler.zones(&almanac)
+}
 
-    /// Reads definitions as of now.
-    pub(crate) fn checker(&self, now: punctual_base::time::Timestamp) -> Result<Checker, Error> {
-        let mut checker = Checker::new(self.active_zones(), now)?;
-        checker.level = self.replica.resident().cluster.level();
-        Ok(checker)
-    }
+/// Reads definitions as of now.
+pub(crate) fn checker(api: &Api, now: punctual_base::time::Timestamp) -> Result<Checker, Error> {
+    let mut checker = Checker::new(active_zones(api), now)?;
+    checker.level = api.replica.resident().cluster.level();
+    Ok(checker)
+}
 
-    /// How a change is carried out now. `None`: something of its schedule is due, and must be decided first.
-    pub(super) fn plan_item(
-        &self,
-        call: &Call,
-        change: &PlannedChange,
-    ) -> Result<Option<PlanItem>, Error> {
-        // Apply compares the change's base.
-        let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
-        let (spec, subscribe) = channels::wanted(&self.state(call), change)?;
-        match (change.name.kind, spec.as_deref()) {
-            _ if change.action == ChangeAction::Release || change.is_foreign() => {}
-            (ResourceKind::Provider, _) => return self.provider_item(call, change).map(Some),
-            (ResourceKind::Schedule, _) => {
-                return Ok(self
-                    .schedule_writes(call, change)?
-                    .map(|writes| PlanItem { writes, ..item }));
-            }
-            (ResourceKind::Tenant, Some(spec)) => {
-                let tenant = id(TenantId::new(name))?;
-                let spec = converted(spec, |issues, wire| tenant_spec(issues, &wire, &tenant))?;
-                item.writes.push(ObjectWrite::PutTenant(PutTenant {
-                    tenant,
-                    spec,
-                    expect,
-                }));
-            }
-            (ResourceKind::Queue, Some(spec)) => {
-                let queue = id(QueueId::new(name))?;
-                let spec = converted(spec, |issues, wire| queue_spec(issues, wire, &queue))?;
-                item.writes.push(ObjectWrite::PutQueue(PutQueue {
-                    queue,
-                    spec,
-                    expect,
-                }));
-            }
-            (ResourceKind::Calendar, Some(spec)) => {
-                let (tenant, id) = calendar_id(&change.name)?;
-                let spec = Some(calendars::spec(body::read(spec.as_bytes())?, &id)?.into());
-                item.writes.push(ObjectWrite::PutCalendar(PutCalendar {
-                    tenant,
-                    id,
-                    spec,
-                    expect,
-                }));
-            }
-            (ResourceKind::Channel, Some(spec)) => {
-                item.writes.push(channels::write(&change.name, spec)?)
-            }
-            (ResourceKind::Policy, Some(spec)) => {
-                let version =
-                    policy::version(&At::Root, name, policy::read(spec)?, &self.active_zones())?;
-                item.policy = Some(PolicyVersion {
-                    spec: spec.to_owned(),
-                    ..version
-                });
-            }
-            (ResourceKind::Policy, None) => {
-                item.policy = Some(PolicyVersion {
-                    policy_id: name.clone(),
-                    status: PolicyStatus::Retired,
-                    ..PolicyVersion::default()
-                });
-            }
-            // They serve on while they are held.
-            (_, None) => {}
+/// How a change is carried out now. `None`: something of its schedule is due, and must be decided first.
+pub(super) fn plan_item(
+    api: &Api,
+    call: &Call,
+    change: &PlannedChange,
+) -> Result<Option<PlanItem>, Error> {
+    // Apply compares the change's base.
+    let (name, expect, mut item) = (&change.name.name, Expect::Any, PlanItem::default());
+    let (spec, subscribe) = channels::wanted(&api.state(call), change)?;
+    match (change.name.kind, spec.as_deref()) {
+        _ if change.action == ChangeAction::Release || change.is_foreign() => {}
+        (ResourceKind::Provider, _) => return provider_item(api, call, change).map(Some),
+        (ResourceKind::Schedule, _) => {
+            return Ok(
+                schedule_writes(api, call, change)?.map(|writes| PlanItem { writes, ..item })
+            );
         }
-        item.writes.extend(subscribe);
-        Ok(Some(item))
-    }
-
-    fn schedule_writes(
-        &self,
-        call: &Call,
-        change: &PlannedChange,
-    ) -> Result<Option<Vec<ObjectWrite>>, Error> {
-        let ((tenant, id), expect, now) = (
-            schedule_id(&change.name)?,
-            Expect::Any,
-            self.leader.now().shown(),
-        );
-        let present = schedule(&self.state(call), &change.name)?;
-        let Some(after) = &change.after else {
-            return Ok(match present.map(|(_, status)| status) {
-                Some(status) if Self::is_due(call, &status, now) => None,
-                Some(ScheduleStatus {
-                    state: ScheduleState::Completed { .. },
-                    ..
-                })
-                | None => Some(Vec::new()),
-                Some(_) => Some(vec![ObjectWrite::Pause(PauseSchedule {
-                    tenant,
-                    id,
-                    expect,
-                    until: None,
-                })]),
-            });
-        };
-        // The target of a move waits for the cut.
-        let moves_here = change.before.iter().any(|before| before.foreign.is_some());
-        let pause = moves_here.then(|| {
-            ObjectWrite::Pause(PauseSchedule {
-                tenant: tenant.clone(),
-                id: id.clone(),
-                expect,
-                until: None,
-            })
-        });
-        let mut put = None;
-        // Otherwise the object is not touched: an adopted payload keeps its bytes, and what has completed stays so.
-        if change
-            .before
-            .as_ref()
-            .is_none_or(|before| moves_here || before.spec != after.spec)
-        {
-            let wanted = Put {
+        (ResourceKind::Tenant, Some(spec)) => {
+            let tenant = id(TenantId::new(name))?;
+            let spec = converted(spec, |issues, wire| tenant_spec(issues, &wire, &tenant))?;
+            item.writes.push(ObjectWrite::PutTenant(PutTenant {
                 tenant,
-                id,
-                body: Body::Whole(whole(&after.spec)?),
+                spec,
                 expect,
-                of_body: false,
-                drops_pending: false,
-                purpose: Purpose::unkeyed(None),
-                together: None,
-            };
-            put = self.plan_put(call, &wanted)?;
-            if put.is_none() {
-                return Ok(None);
-            }
-        }
-        let resume = self.resumption(call, change, present, put.as_ref())?;
-        let put = put.map(|put| ObjectWrite::PutSchedule(Box::new(put)));
-        Ok(Some(put.into_iter().chain(resume).chain(pause).collect()))
-    }
-
-    /// Ends the pause of a hold.
-    fn resumption(
-        &self,
-        call: &Call,
-        change: &PlannedChange,
-        present: Option<(Schedule, ScheduleStatus)>,
-        put: Option<&PutSchedule>,
-    ) -> Result<Option<ObjectWrite>, Error> {
-        let ((tenant, id), expect) = (schedule_id(&change.name)?, Expect::Any);
-        let resumes = change.action == ChangeAction::Restore
-            && self
-                .state(call)
-                .registry()
-                .resource(&change.name)?
-                .is_some_and(|row| row.paused_by_hold);
-        let mut resume = None;
-        if let Some((mut row, mut status)) = present
-            .filter(|(_, status)| resumes && matches!(status.state, ScheduleState::Paused(_)))
-        {
-            // It is resumed as the put leaves it.
-            if let Some(put) = put
-                && (put.spec != row.spec
-                    || self.state(call).queue_name(row.queue) != Some(&put.queue))
-            {
-                (row.generation, row.spec, status.cursor) =
-                    (row.generation + 1, put.spec.clone(), put.plan.cursor);
-                status.basis = put.basis;
-            }
-            let rule = self.compiled(&self.state(call), &tenant, (&row, &status))?;
-            let decision =
-                planner::plan_resume(&status, &rule, self.leader.now().shown(), CatchUp::None);
-            let (seen, plan, steps) = (planner::seen(&row, &status), decision.plan, decision.steps);
-            resume = Some(ObjectWrite::Resume(ResumeSchedule {
-                tenant,
-                id,
-                expect,
-                seen,
-                plan,
-                steps,
             }));
         }
-        Ok(resume)
+        (ResourceKind::Queue, Some(spec)) => {
+            let queue = id(QueueId::new(name))?;
+            let spec = converted(spec, |issues, wire| queue_spec(issues, wire, &queue))?;
+            item.writes.push(ObjectWrite::PutQueue(PutQueue {
+                queue,
+                spec,
+                expect,
+            }));
+        }
+        (ResourceKind::Calendar, Some(spec)) => {
+            let (tenant, id) = calendar_id(&change.name)?;
+            let spec = Some(calendar::spec(body::read(spec.as_bytes())?, &id)?.into());
+            item.writes.push(ObjectWrite::PutCalendar(PutCalendar {
+                tenant,
+                id,
+                spec,
+                expect,
+            }));
+        }
+        (ResourceKind::Channel, Some(spec)) => {
+            item.writes.push(channels::write(&change.name, spec)?)
+        }
+        (ResourceKind::Policy, Some(spec)) => {
+            let version =
+                policy::version(&At::Root, name, policy::read(spec)?, &active_zones(api))?;
+            item.policy = Some(PolicyVersion {
+                spec: spec.to_owned(),
+                ..version
+            });
+        }
+        (ResourceKind::Policy, None) => {
+            item.policy = Some(PolicyVersion {
+                policy_id: name.clone(),
+                status: PolicyStatus::Retired,
+                ..PolicyVersion::default()
+            });
+        }
+        // They serve on while they are held.
+        (_, None) => {}
     }
+    item.writes.extend(subscribe);
+    Ok(Some(item))
+}
+
+fn schedule_writes(
+    api: &Api,
+    call: &Call,
+    change: &PlannedChange,
+) -> Result<Option<Vec<ObjectWrite>>, Error> {
+    let ((tenant, id), expect, now) = (
+        schedule_id(&change.name)?,
+        Expect::Any,
+        api.leader.now().shown(),
+    );
+    let present = schedule(&api.state(call), &change.name)?;
+    let Some(after) = &change.after else {
+        return Ok(match present.map(|(_, status)| status) {
+            Some(status) if is_due(call, &status, now) => None,
+            Some(ScheduleStatus {
+                state: ScheduleState::Completed { .. },
+                ..
+            })
+            | None => Some(Vec::new()),
+            Some(_) => Some(vec![ObjectWrite::Pause(PauseSchedule {
+                tenant,
+                id,
+                expect,
+                until: None,
+            })]),
+        });
+    };
+    // The target of a move waits for the cut.
+    let moves_here = change.before.iter().any(|before| before.foreign.is_some());
+    let pause = moves_here.then(|| {
+        ObjectWrite::Pause(PauseSchedule {
+            tenant: tenant.clone(),
+            id: id.clone(),
+            expect,
+            until: None,
+        })
+    });
+    let mut put = None;
+    // Otherwise the object is not touched: an adopted payload keeps its bytes, and what has completed stays so.
+    if change
+        .before
+        .as_ref()
+        .is_none_or(|before| moves_here || before.spec != after.spec)
+    {
+        let wanted = Put {
+            tenant,
+            id,
+            body: Body::Whole(whole(&after.spec)?),
+            expect,
+            of_body: false,
+            drops_pending: false,
+            purpose: Purpose::unkeyed(None),
+            together: None,
+        };
+        put = actions::schedules::plan_put(api, call, &wanted)?;
+        if put.is_none() {
+            return Ok(None);
+        }
+    }
+    let resume = resumption(api, call, change, present, put.as_ref())?;
+    let put = put.map(|put| ObjectWrite::PutSchedule(Box::new(put)));
+    Ok(Some(put.into_iter().chain(resume).chain(pause).collect()))
+}
+
+/// Ends the pause of a hold.
+fn resumption(
+    api: &Api,
+    call: &Call,
+    change: &PlannedChange,
+    present: Option<(Schedule, ScheduleStatus)>,
+    put: Option<&PutSchedule>,
+) -> Result<Option<ObjectWrite>, Error> {
+    let ((tenant, id), expect) = (schedule_id(&change.name)?, Expect::Any);
+    let resumes = change.action == ChangeAction::Restore
+        && api
+            .state(call)
+            .registry()
+            .resource(&change.name)?
+            .is_some_and(|row| row.paused_by_hold);
+    let mut resume = None;
+    if let Some((mut row, mut status)) =
+        present.filter(|(_, status)| resumes && matches!(status.state, ScheduleState::Paused(_)))
+    {
+        // It is resumed as the put leaves it.
+        if let Some(put) = put
+            && (put.spec != row.spec || api.state(call).queue_name(row.queue) != Some(&put.queue))
+        {
+            (row.generation, row.spec, status.cursor) =
+                (row.generation + 1, put.spec.clone(), put.plan.cursor);
+            status.basis = put.basis;
+        }
+        let rule = reads::compiled(api, &api.state(call), &tenant, (&row, &status))?;
+        let decision =
+            planner::plan_resume(&status, &rule, api.leader.now().shown(), CatchUp::None);
+        let (seen, plan, steps) = (planner::seen(&row, &status), decision.plan, decision.steps);
+        resume = Some(ObjectWrite::Resume(ResumeSchedule {
+            tenant,
+            id,
+            expect,
+            seen,
+            plan,
+            steps,
+        }));
+    }
+    Ok(resume)
 }

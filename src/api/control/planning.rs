@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::manifest::{Checker, check_name, note_below, wrong};
-use super::{
-    chains, foreign, grants, inherited, native, person, quota, repairs, retrying, rollout, shown,
-};
+use super::native::{self, plan_item};
+use super::{chains, foreign, grants, inherited, quota, repairs, retrying, rollout, shown};
 use crate::Api;
-use crate::access::Rights;
+use crate::access::{Rights, person};
 use crate::actions::{Purpose, ROUNDS, unexpected};
 use crate::call::Call;
+use crate::control::manifest::about;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use punctual_base::time::Millis;
@@ -114,7 +114,7 @@ impl Asked {
         // A collection can be shared, and a team's prune must leave the others' resources alone.
         present
             .resources
-            .retain(|_, row| rights.reaches_resource(row));
+            .retain(|_, row| grants::reaches_resource(rights, row));
         if !matches!(source, Source::History(_) | Source::Drift(_)) {
             retrying::adjust(reader.registry(), &mut self.request, &mut present)?;
         }
@@ -279,13 +279,6 @@ impl Asked {
     }
 }
 
-pub(super) fn about(name: &ResourceName, error: Error) -> Error {
-    Error {
-        detail: format!("{name}: {}", error.detail.trim_start_matches(": ")),
-        ..error
-    }
-}
-
 /// Asks for what was there before the applied changes of `plan`.
 fn undo(plan: &ChangePlan, registry: Registry<'_>, request: &mut Request) -> Result<(), Error> {
     request.collection.clone_from(&plan.frozen.collection);
@@ -329,176 +322,178 @@ struct Draft {
     kept: Vec<String>,
 }
 
-impl Api {
-    fn draft(&self, call: &Call, source: &Source) -> Result<Draft, Error> {
-        let (checker, copy) = (
-            self.checker(self.leader.now())?,
-            Arc::new(self.replica.rehearsal()?),
-        );
-        let reader = copy.read();
-        let registry = reader.registry();
-        let mut asked = Asked::of(source, &call.rights, &reader, &checker)?;
-        let planned = asked.planned(source, &call.rights, &reader, &checker)?;
-        let (mut issues, at) = (Issues::default(), At::Root.key("manifests"));
-        issues.length(&at, planned.changes.len(), &limits::MANIFESTS);
-        issues.length(
-            &at,
-            planned.changes.iter().map(size).sum(),
-            &limits::PLAN_BYTES,
-        );
-        issues.finish()?;
-        let collection = &asked.request.collection;
-        let evaluation =
-            checker.evaluate(registry, &registry.state()?, collection, &planned.changes)?;
-        let changes = shown::changes(&call.rights, &planned.changes, limits::PAGE_SIZE.longest());
-        let (frozen, parts) = freeze(collection, asked.hold.unwrap_or(HOLD), planned.changes);
-        let all = parts.iter().flat_map(|part| &part.changes);
-        rollout::check_rejections(registry, &frozen.hash, all, checker.now)?;
-        drop(reader);
-        self.rehearse_parts(call, &copy, &asked, &parts)?;
-        Ok(Draft {
-            put: PutPlan {
-                frozen,
-                author: match source {
-                    Source::HeldRepairs(_) => AUTOMATIC.to_owned(),
-                    _ => person(call),
-                },
-                source_ref: asked.source_ref,
-                evaluation,
+fn draft(api: &Api, call: &Call, source: &Source) -> Result<Draft, Error> {
+    let (checker, copy) = (
+        native::checker(api, api.leader.now())?,
+        Arc::new(api.replica.rehearsal()?),
+    );
+    let reader = copy.read();
+    let registry = reader.registry();
+    let mut asked = Asked::of(source, &call.rights, &reader, &checker)?;
+    let planned = asked.planned(source, &call.rights, &reader, &checker)?;
+    let (mut issues, at) = (Issues::default(), At::Root.key("manifests"));
+    issues.length(&at, planned.changes.len(), &limits::MANIFESTS);
+    issues.length(
+        &at,
+        planned.changes.iter().map(size).sum(),
+        &limits::PLAN_BYTES,
+    );
+    issues.finish()?;
+    let collection = &asked.request.collection;
+    let evaluation = repairs::evaluate(
+        &checker,
+        registry,
+        &registry.state()?,
+        collection,
+        &planned.changes,
+    )?;
+    let changes = shown::changes(&call.rights, &planned.changes, limits::PAGE_SIZE.longest());
+    let (frozen, parts) = freeze(collection, asked.hold.unwrap_or(HOLD), planned.changes);
+    let all = parts.iter().flat_map(|part| &part.changes);
+    rollout::check_rejections(registry, &frozen.hash, all, checker.now)?;
+    drop(reader);
+    rehearse_parts(api, call, &copy, &asked, &parts)?;
+    Ok(Draft {
+        put: PutPlan {
+            frozen,
+            author: match source {
+                Source::HeldRepairs(_) => AUTOMATIC.to_owned(),
+                _ => person(call),
             },
+            source_ref: asked.source_ref,
+            evaluation,
+        },
+        parts,
+        changes,
+        kept: planned
+            .kept
+            .iter()
+            .take(limits::PAGE_SIZE.longest())
+            .map(ToString::to_string)
+            .collect(),
+    })
+}
+
+fn rehearse_parts(
+    api: &Api,
+    call: &Call,
+    copy: &Arc<Rehearsal>,
+    asked: &Asked,
+    parts: &[PlanPart],
+) -> Result<(), Error> {
+    let call = Call {
+        rehearsal: Some(Arc::clone(copy)),
+        ..call.clone()
+    };
+    let purpose = Purpose::unkeyed(None);
+    for part in parts {
+        let (mut names, mut commands) = (Vec::new(), Vec::new());
+        for change in &part.changes {
+            let item =
+                plan_item(api, &call, change).map_err(|error| asked.blame(&change.name, error))?;
+            for write in item.unwrap_or_default().writes {
+                names.push(&change.name);
+                commands.push(api.envelope(&call, &purpose, ForceWrite { write }.into()));
+            }
+        }
+        for (name, outcome) in names
+            .into_iter()
+            .zip(copy.apply(commands, api.leader.now())?.outcomes)
+        {
+            // What is only overtaken is made again when the plan is applied.
+            if let Outcome::Refused(refusal) = outcome
+                && refusal != Refusal::Superseded
+            {
+                return Err(asked.blame(name, refusal.into()));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Makes a plan, and stores it unless it is empty.
+pub(crate) async fn create_plan(
+    api: &Arc<Api>,
+    call: &Call,
+    source: Source,
+) -> Result<wire::Plan, Error> {
+    let (source, purpose) = (Arc::new(source), Purpose::unkeyed(call.reason(None)?));
+    // One at a time: each holds its changes and a copy of the state in memory.
+    let _turn = api.locks.hold("planning".to_owned()).await;
+    for _ in 0..ROUNDS {
+        // An empty plan writes nothing that would show this node to be deposed.
+        api.consensus.read_barrier().await?;
+        let (own, source) = (call.clone(), Arc::clone(&source));
+        let Draft {
+            put,
             parts,
             changes,
-            kept: planned
-                .kept
-                .iter()
-                .take(limits::PAGE_SIZE.longest())
-                .map(ToString::to_string)
-                .collect(),
-        })
-    }
-
-    fn rehearse_parts(
-        &self,
-        call: &Call,
-        copy: &Arc<Rehearsal>,
-        asked: &Asked,
-        parts: &[PlanPart],
-    ) -> Result<(), Error> {
-        let call = Call {
-            rehearsal: Some(Arc::clone(copy)),
-            ..call.clone()
-        };
-        let purpose = Purpose::unkeyed(None);
-        for part in parts {
-            let (mut names, mut commands) = (Vec::new(), Vec::new());
-            for change in &part.changes {
-                let item = self
-                    .plan_item(&call, change)
-                    .map_err(|error| asked.blame(&change.name, error))?;
-                for write in item.unwrap_or_default().writes {
-                    names.push(&change.name);
-                    commands.push(self.envelope(&call, &purpose, ForceWrite { write }.into()));
-                }
-            }
-            for (name, outcome) in names
-                .into_iter()
-                .zip(copy.apply(commands, self.leader.now())?.outcomes)
-            {
-                // What is only overtaken is made again when the plan is applied.
-                if let Outcome::Refused(refusal) = outcome
-                    && refusal != Refusal::Superseded
-                {
-                    return Err(asked.blame(name, refusal.into()));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Makes a plan, and stores it unless it is empty.
-    pub(crate) async fn create_plan(
-        self: &Arc<Self>,
-        call: &Call,
-        source: Source,
-    ) -> Result<wire::Plan, Error> {
-        let (source, purpose) = (Arc::new(source), Purpose::unkeyed(call.reason(None)?));
-        // One at a time: each holds its changes and a copy of the state in memory.
-        let _turn = self.locks.hold("planning".to_owned()).await;
-        for _ in 0..ROUNDS {
-            // An empty plan writes nothing that would show this node to be deposed.
-            self.consensus.read_barrier().await?;
-            let (own, source) = (call.clone(), Arc::clone(&source));
-            let Draft {
-                put,
-                parts,
-                changes,
-                kept,
-            } = self.long_read(move |api| api.draft(&own, &source)).await?;
-            let now = self.leader.now();
-            let plan = if parts.is_empty() {
-                let author = Signed {
-                    by: put.author,
-                    at: now,
-                    reason: None,
-                };
-                ChangePlan {
-                    frozen: put.frozen,
-                    evaluation: put.evaluation,
-                    author,
-                    expires_at: now,
-                    ..ChangePlan::default()
-                }
-            } else {
-                let hash = put.frozen.hash.clone();
-                match self.upload(call, &purpose, put, parts).await {
-                    Err(error) if matches!(error.code, Code::PolicyMoved | Code::Contended) => {
-                        continue;
-                    }
-                    other => other?,
-                }
-                shown::plan_row(self.state(call).registry(), &hash)?
+            kept,
+        } = api.long_read(move |api| draft(api, &own, &source)).await?;
+        let now = api.leader.now();
+        let plan = if parts.is_empty() {
+            let author = Signed {
+                by: put.author,
+                at: now,
+                reason: None,
             };
-            return Ok(wire::Plan {
-                changes,
-                kept,
-                ..shown::plan(&plan, now)
-            });
-        }
-        Err(ControlRefusal::PolicyMoved.into())
-    }
-
-    async fn upload(
-        self: &Arc<Self>,
-        call: &Call,
-        purpose: &Purpose,
-        put: PutPlan,
-        parts: Vec<PlanPart>,
-    ) -> Result<(), Error> {
-        let (hash, base_hash) = (put.frozen.hash.clone(), put.frozen.base_hash.clone());
-        let stored = match self
-            .carry_or_refuse(call, purpose, put.into())
-            .await?
-            .outcome
-        {
-            Outcome::Processed { done } => done as usize,
-            other => return Err(unexpected(&other)),
+            ChangePlan {
+                frozen: put.frozen,
+                evaluation: put.evaluation,
+                author,
+                expires_at: now,
+                ..ChangePlan::default()
+            }
+        } else {
+            let hash = put.frozen.hash.clone();
+            match upload(api, call, &purpose, put, parts).await {
+                Err(error) if matches!(error.code, Code::PolicyMoved | Code::Contended) => {
+                    continue;
+                }
+                other => other?,
+            }
+            shown::plan_row(api.state(call).registry(), &hash)?
         };
-        let mut left = (0..).zip(parts).skip(stored).peekable();
-        while left.peek().is_some() {
-            let mut commands: Vec<Envelope> = Vec::new();
-            for (number, part) in left.by_ref().take(PARTS_AT_ONCE) {
-                let put = PutPlanPart {
-                    hash: hash.clone(),
-                    base_hash: base_hash.clone(),
-                    number,
-                    part,
-                };
-                commands.push(self.envelope(call, purpose, put.into()));
-            }
-            for answer in self.carry_all(call, commands).await? {
-                answer?;
-            }
-        }
-        Ok(())
+        return Ok(wire::Plan {
+            changes,
+            kept,
+            ..shown::plan(&plan, now)
+        });
     }
+    Err(ControlRefusal::PolicyMoved.into())
+}
+
+async fn upload(
+    api: &Arc<Api>,
+    call: &Call,
+    purpose: &Purpose,
+    put: PutPlan,
+    parts: Vec<PlanPart>,
+) -> Result<(), Error> {
+    let (hash, base_hash) = (put.frozen.hash.clone(), put.frozen.base_hash.clone());
+    let stored = match api
+        .carry_or_refuse(call, purpose, put.into())
+        .await?
+        .outcome
+    {
+        Outcome::Processed { done } => done as usize,
+        other => return Err(unexpected(&other)),
+    };
+    let mut left = (0..).zip(parts).skip(stored).peekable();
+    while left.peek().is_some() {
+        let mut commands: Vec<Envelope> = Vec::new();
+        for (number, part) in left.by_ref().take(PARTS_AT_ONCE) {
+            let put = PutPlanPart {
+                hash: hash.clone(),
+                base_hash: base_hash.clone(),
+                number,
+                part,
+            };
+            commands.push(api.envelope(call, purpose, put.into()));
+        }
+        for answer in api.carry_all(call, commands).await? {
+            answer?;
+        }
+    }
+    Ok(())
 }

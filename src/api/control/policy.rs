@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::manifest::{Checker, check_name, note_below, value};
-use super::repairs;
 use crate::additions;
 use crate::convert::labels;
 use crate::issues::{At, Issues};
@@ -18,7 +17,6 @@ use punctual_model::control::{
     Approvers, ChangeWindow, ControlState, Evaluation, PlannedChange, PolicyRules, PolicyScope,
     PolicyVersion, ResourceName, ResourceSpec, StepPurpose, Waves,
 };
-use punctual_state::control::Registry;
 use punctual_state::desired::rules::{self, Subject, Times};
 use punctual_state::desired::steps::DIMENSIONS;
 use punctual_wire::{self as wire, limits};
@@ -318,23 +316,6 @@ impl Times for Clockwork<'_> {
 }
 
 impl Checker {
-    /// What the policies of `state` say of changes to a collection.
-    pub(crate) fn evaluate(
-        &self,
-        registry: Registry<'_>,
-        state: &ControlState,
-        collection: &str,
-        changes: &[PlannedChange],
-    ) -> Result<Evaluation, Error> {
-        let members = match state.policies.is_empty() || changes.is_empty() {
-            true => Vec::new(),
-            false => registry.resources(Some(collection), None, usize::MAX)?,
-        };
-        let mut evaluation = self.judge(state, collection, (changes, &[]), &members);
-        repairs::inherit_approvers(registry, changes, &mut evaluation)?;
-        Ok(evaluation)
-    }
-
     /// The `recent` changes count only towards the blast radius.
     pub(super) fn judge(
         &self,

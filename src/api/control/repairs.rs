@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::as_leader;
-use super::planning::Source;
+use super::manifest::Checker;
+use super::planning::{Source, create_plan};
+use super::{as_leader, grants, native};
 use crate::Api;
 use crate::access::Rights;
 use crate::actions::Purpose;
@@ -95,7 +96,7 @@ pub(super) fn request(
             .provider
             .as_ref()
             .is_none_or(|name| *name == row.desired.provider);
-        is_there && row.held_until.is_none() && rights.reaches_resource(row)
+        is_there && row.held_until.is_none() && grants::reaches_resource(rights, row)
     });
     Ok(Request {
         collection: fix.collection.clone(),
@@ -201,120 +202,113 @@ pub(crate) fn preview(
     }
 }
 
-impl Api {
-    /// The resource's row and a new evaluation, if it has an open operation whose evaluation is out of date.
-    pub(crate) async fn evaluate_operation(
-        self: &Arc<Self>,
-        call: &Call,
-        name: &ResourceName,
-    ) -> Result<Option<(Reconciliation, Evaluation)>, Error> {
-        let checker = self.checker(self.leader.now())?;
-        let (row, policies, changes) = {
-            let reader = self.state(call);
-            let registry = reader.registry();
-            let Some(row) = registry
-                .reconciliation(name)?
-                .filter(|row| row.step().is_some())
-            else {
-                return Ok(None);
-            };
-            let policies = registry.state()?;
-            if gate::is_current(&row.operation.evaluation, &policies, checker.now) {
-                return Ok(None);
-            }
-            let changes = changes_of(registry, &row)?;
-            (row, policies, changes)
+/// The resource's row and a new evaluation, if it has an open operation whose evaluation is out of date.
+pub(crate) async fn evaluate_operation(
+    api: &Arc<Api>,
+    call: &Call,
+    name: &ResourceName,
+) -> Result<Option<(Reconciliation, Evaluation)>, Error> {
+    let checker = native::checker(api, api.leader.now())?;
+    let (row, policies, changes) = {
+        let reader = api.state(call);
+        let registry = reader.registry();
+        let Some(row) = registry
+            .reconciliation(name)?
+            .filter(|row| row.step().is_some())
+        else {
+            return Ok(None);
         };
-        if row.operation.repair_at.is_none() || !limits_blast_radius(&policies) {
-            let evaluation = checker.judge(&policies, &row.collection, (&changes, &[]), &[]);
-            return Ok(Some((row, evaluation)));
+        let policies = registry.state()?;
+        if gate::is_current(&row.operation.evaluation, &policies, checker.now) {
+            return Ok(None);
         }
-        self.long_read(move |api| {
-            let (view, ..) = api.replica.view();
-            let (registry, mut recent) = (Registry(view.as_ref()), Vec::new());
-            let members = registry.resources(Some(&row.collection), None, usize::MAX)?;
-            for other in rows_of(registry, &members)? {
-                let counts = |at| other.step().is_some() || checker.now.since(at) < TOGETHER;
-                if other.name != row.name
-                    && other.operation.author == row.operation.author
-                    && other.operation.repair_at.is_some_and(counts)
-                {
-                    recent.push(change_of(registry, &other)?);
-                }
-            }
-            let evaluation =
-                checker.judge(&policies, &row.collection, (&changes, &recent), &members);
-            Ok(Some((row, evaluation)))
-        })
-        .await
+        let changes = changes_of(registry, &row)?;
+        (row, policies, changes)
+    };
+    if row.operation.repair_at.is_none() || !limits_blast_radius(&policies) {
+        let evaluation = checker.judge(&policies, &row.collection, (&changes, &[]), &[]);
+        return Ok(Some((row, evaluation)));
     }
-
-    /// Updates the plans of held repairs after a step or a scan. A failure is only logged, because the next scan tries again.
-    pub(super) async fn plan_held_repairs(self: &Arc<Self>, call: &Call, after: After) {
-        let has_policies = self
-            .state(call)
-            .registry()
-            .state()
-            .is_ok_and(|it| !it.policies.is_empty());
-        if call.rehearsal.is_some() || !has_policies {
-            return;
-        }
-        let (call, waits_for_others) = (as_leader(call), matches!(after, After::Step(_)));
-        let collections = self.long_read(move |api| {
-            after.collections(Registry(api.replica.view().0.as_ref()), api.leader.now())
-        });
-        for collection in collections.await.unwrap_or_default() {
-            if let Err(error) = self
-                .plan_held(&call, collection.clone(), waits_for_others)
-                .await
+    api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        let (registry, mut recent) = (Registry(view.as_ref()), Vec::new());
+        let members = registry.resources(Some(&row.collection), None, usize::MAX)?;
+        for other in rows_of(registry, &members)? {
+            let counts = |at| other.step().is_some() || checker.now.since(at) < TOGETHER;
+            if other.name != row.name
+                && other.operation.author == row.operation.author
+                && other.operation.repair_at.is_some_and(counts)
             {
-                tracing::warn!(
-                    collection,
-                    error = error.detail,
-                    "no plan could be created for the automatic repairs that wait for approval"
-                );
+                recent.push(change_of(registry, &other)?);
             }
         }
-    }
+        let evaluation = checker.judge(&policies, &row.collection, (&changes, &recent), &members);
+        Ok(Some((row, evaluation)))
+    })
+    .await
+}
 
-    async fn plan_held(
-        self: &Arc<Self>,
-        call: &Call,
-        collection: String,
-        waits_for_others: bool,
-    ) -> Result<(), Error> {
-        let _turn = self.locks.hold(format!("repairs {collection}")).await;
-        let name = collection.clone();
-        let survey = self.long_read(move |api| {
-            let (view, ..) = api.replica.view();
-            Survey::of(api, Registry(view.as_ref()), &name)
-        });
-        let Survey {
-            has_unevaluated,
-            needs_plan,
-            outdated,
-        } = survey.await?;
-        if has_unevaluated && waits_for_others {
-            return Ok(());
-        }
-        let mut newest = String::new();
-        if needs_plan {
-            newest = self
-                .create_plan(call, Source::HeldRepairs(collection))
-                .await?
-                .plan_hash;
-        }
-        for (hash, name) in outdated.into_iter().filter(|(hash, _)| *hash != newest) {
-            let command = ReviewPlan {
-                hash,
-                review: PlanReview::Stale(name),
-            };
-            let _unless_it_has_ended = self
-                .carry(call, &Purpose::unkeyed(None), command.into())
-                .await?;
-        }
-        Ok(())
+/// Updates the plans of held repairs after a step or a scan. A failure is only logged, because the next scan tries again.
+pub(super) async fn plan_held_repairs(api: &Arc<Api>, call: &Call, after: After) {
+    let has_policies = api
+        .state(call)
+        .registry()
+        .state()
+        .is_ok_and(|it| !it.policies.is_empty());
+    if call.rehearsal.is_some() || !has_policies {
+        return;
     }
+    let (call, waits_for_others) = (as_leader(call), matches!(after, After::Step(_)));
+    let collections = api.long_read(move |api| {
+        after.collections(Registry(api.replica.view().0.as_ref()), api.leader.now())
+    });
+    for collection in collections.await.unwrap_or_default() {
+        if let Err(error) = plan_held(api, &call, collection.clone(), waits_for_others).await {
+            tracing::warn!(
+                collection,
+                error = error.detail,
+                "no plan could be created for the automatic repairs that wait for approval"
+            );
+        }
+    }
+}
+
+async fn plan_held(
+    api: &Arc<Api>,
+    call: &Call,
+    collection: String,
+    waits_for_others: bool,
+) -> Result<(), Error> {
+    let _turn = api.locks.hold(format!("repairs {collection}")).await;
+    let name = collection.clone();
+    let survey = api.long_read(move |api| {
+        let (view, ..) = api.replica.view();
+        Survey::of(api, Registry(view.as_ref()), &name)
+    });
+    let Survey {
+        has_unevaluated,
+        needs_plan,
+        outdated,
+    } = survey.await?;
+    if has_unevaluated && waits_for_others {
+        return Ok(());
+    }
+    let mut newest = String::new();
+    if needs_plan {
+        newest = create_plan(api, call, Source::HeldRepairs(collection))
+            .await?
+            .plan_hash;
+    }
+    for (hash, name) in outdated.into_iter().filter(|(hash, _)| *hash != newest) {
+        let command = ReviewPlan {
+            hash,
+            review: PlanReview::Stale(name),
+        };
+        let _unless_it_has_ended = api
+            .carry(call, &Purpose::unkeyed(None), command.into())
+            .await?;
+    }
+    Ok(())
 }
 
 /// What may have changed the set of held repairs.
@@ -416,4 +410,21 @@ impl Survey {
         }
         Ok(survey)
     }
+}
+
+/// What the policies of `state` say of changes to a collection.
+pub(crate) fn evaluate(
+    checker: &Checker,
+    registry: Registry<'_>,
+    state: &ControlState,
+    collection: &str,
+    changes: &[PlannedChange],
+) -> Result<Evaluation, Error> {
+    let members = match state.policies.is_empty() || changes.is_empty() {
+        true => Vec::new(),
+        false => registry.resources(Some(collection), None, usize::MAX)?,
+    };
+    let mut evaluation = checker.judge(state, collection, (changes, &[]), &members);
+    inherit_approvers(registry, changes, &mut evaluation)?;
+    Ok(evaluation)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::manifest::{Checker, schedule_id};
 use super::native;
-use super::repairs::After;
+use super::repairs::{After, plan_held_repairs};
 use super::reporting::{cut, observed, reporter};
 use super::runs::{self, Histories, History};
 use crate::Api;
@@ -26,119 +26,112 @@ use punctual_wire::{self as wire, limits, system};
 /// So many of the largest jobs fit into a command.
 const JOBS_AT_ONCE: usize = 12;
 
-impl Api {
-    pub(crate) async fn report_scan(
-        self: &Arc<Self>,
-        call: &Call,
-    ) -> Result<wire::ScanAnswer, Error> {
-        let own = call.clone();
-        let whole = self.long_read(move |api| api.read_scan(&own)).await?;
-        let blank = || RecordScan {
-            by: whole.by.clone(),
-            suspects: Vec::new(),
-            unmanaged: Vec::new(),
-            end: None,
-        };
-        let mut parts: Vec<_> = whole
-            .suspects
-            .chunks(PART_CHANGES)
-            .map(|names| RecordScan {
-                suspects: names.to_vec(),
-                ..blank()
-            })
-            .collect();
-        parts.extend(whole.unmanaged.chunks(JOBS_AT_ONCE).map(|jobs| RecordScan {
-            unmanaged: jobs.to_vec(),
+pub(crate) async fn report_scan(api: &Arc<Api>, call: &Call) -> Result<wire::ScanAnswer, Error> {
+    let own = call.clone();
+    let whole = api.long_read(move |api| read_scan(api, &own)).await?;
+    let blank = || RecordScan {
+        by: whole.by.clone(),
+        suspects: Vec::new(),
+        unmanaged: Vec::new(),
+        end: None,
+    };
+    let mut parts: Vec<_> = whole
+        .suspects
+        .chunks(PART_CHANGES)
+        .map(|names| RecordScan {
+            suspects: names.to_vec(),
             ..blank()
-        }));
-        parts.push(RecordScan {
-            end: whole.end.clone(),
-            ..blank()
-        });
-        for part in parts {
-            if self
-                .carry(call, &Purpose::unkeyed(None), part.into())
-                .await?
-                .is_err()
-            {
-                return Ok(wire::ScanAnswer::default());
-            }
-        }
-        self.plan_held_repairs(call, After::Scan(whole.by.provider.clone()))
-            .await;
-        Ok(wire::ScanAnswer {
-            complete: matches!(whole.end, Some(ScanEnd::Complete(_))),
-            suspects: whole.suspects.len() as u64,
         })
+        .collect();
+    parts.extend(whole.unmanaged.chunks(JOBS_AT_ONCE).map(|jobs| RecordScan {
+        unmanaged: jobs.to_vec(),
+        ..blank()
+    }));
+    parts.push(RecordScan {
+        end: whole.end.clone(),
+        ..blank()
+    });
+    for part in parts {
+        if api
+            .carry(call, &Purpose::unkeyed(None), part.into())
+            .await?
+            .is_err()
+        {
+            return Ok(wire::ScanAnswer::default());
+        }
     }
+    plan_held_repairs(api, call, After::Scan(whole.by.provider.clone())).await;
+    Ok(wire::ScanAnswer {
+        complete: matches!(whole.end, Some(ScanEnd::Complete(_))),
+        suspects: whole.suspects.len() as u64,
+    })
+}
 
-    fn read_scan(&self, call: &Call) -> Result<RecordScan, Error> {
-        let (body, histories) = runs::read_report::<wire::ScanReport>(call)?;
-        let (mut issues, at) = (Issues::default(), At::Root.key("jobs"));
-        if body.jobs.is_some() == body.error.is_some() {
-            issues.add(&at, "invalid", "give either jobs or error");
-        }
-        let (listed, mut jobs) = (body.jobs.unwrap_or_default(), BTreeMap::new());
-        for (index, job) in listed.into_iter().enumerate() {
-            // No manifest could name the others.
-            if (1..=limits::JOB_NAME_BYTES.longest()).contains(&job.name.len()) {
-                jobs.insert(
-                    job.name.clone(),
-                    observed(&mut issues, &at.index(index), job),
-                );
-            }
-        }
-        let by = reporter(issues, call, &body.worker_id, &body.lease)?;
-        let mut scan = RecordScan {
-            by,
-            suspects: Vec::new(),
-            unmanaged: Vec::new(),
-            end: cut(body.error).map(ScanEnd::Failed),
-        };
-        if scan.end.is_none() {
-            let listing = Listing {
-                checker: self.checker(self.leader.now())?,
-                jobs,
-                histories,
-            };
-            compare(&self.replica.rehearsal()?.read(), listing, &mut scan)?;
-        }
-        Ok(scan)
+fn read_scan(api: &Api, call: &Call) -> Result<RecordScan, Error> {
+    let (body, histories) = runs::read_report::<wire::ScanReport>(call)?;
+    let (mut issues, at) = (Issues::default(), At::Root.key("jobs"));
+    if body.jobs.is_some() == body.error.is_some() {
+        issues.add(&at, "invalid", "give either jobs or error");
     }
+    let (listed, mut jobs) = (body.jobs.unwrap_or_default(), BTreeMap::new());
+    for (index, job) in listed.into_iter().enumerate() {
+        // No manifest could name the others.
+        if (1..=limits::JOB_NAME_BYTES.longest()).contains(&job.name.len()) {
+            jobs.insert(
+                job.name.clone(),
+                observed(&mut issues, &at.index(index), job),
+            );
+        }
+    }
+    let by = reporter(issues, call, &body.worker_id, &body.lease)?;
+    let mut scan = RecordScan {
+        by,
+        suspects: Vec::new(),
+        unmanaged: Vec::new(),
+        end: cut(body.error).map(ScanEnd::Failed),
+    };
+    if scan.end.is_none() {
+        let listing = Listing {
+            checker: native::checker(api, api.leader.now())?,
+            jobs,
+            histories,
+        };
+        compare(&api.replica.rehearsal()?.read(), listing, &mut scan)?;
+    }
+    Ok(scan)
+}
 
-    /// Starts a scan of the provider, unless one is already waiting for a worker.
-    pub(crate) async fn request_scan(self: &Arc<Self>, call: &Call) -> Result<(), Error> {
-        let queue = call.queue()?;
-        let scans = ResourceName::new(
-            ResourceKind::Schedule,
-            format_args!("{}/{queue}", system::TENANT),
-        );
-        let is_reached = queue.as_str().starts_with(system::QUEUE_PREFIX)
-            && call.rights.reaches_tenant(system::TENANT);
-        let is_waiting = match is_reached {
-            true => has_waiting_run(&self.state(call), &scans)?,
-            false => None,
+/// Starts a scan of the provider, unless one is already waiting for a worker.
+pub(crate) async fn request_scan(api: &Arc<Api>, call: &Call) -> Result<(), Error> {
+    let queue = call.queue()?;
+    let scans = ResourceName::new(
+        ResourceKind::Schedule,
+        format_args!("{}/{queue}", system::TENANT),
+    );
+    let is_reached = queue.as_str().starts_with(system::QUEUE_PREFIX)
+        && call.rights.reaches_tenant(system::TENANT);
+    let is_waiting = match is_reached {
+        true => has_waiting_run(&api.state(call), &scans)?,
+        false => None,
+    };
+    let Some(is_waiting) = is_waiting else {
+        let detail = "this queue does not belong to a provider; apply a manifest of kind Provider";
+        return Err(Error::new(Code::ResourceNotFound, detail));
+    };
+    if !is_waiting {
+        let (tenant, id) = schedule_id(&scans)?;
+        let command = TriggerSchedule {
+            tenant,
+            id,
+            payload: None,
+            // A scan that is running may have read the job before it changed.
+            overlap: Some(Overlap::Allow),
+            traceparent: None,
         };
-        let Some(is_waiting) = is_waiting else {
-            let detail =
-                "this queue does not belong to a provider; apply a manifest of kind Provider";
-            return Err(Error::new(Code::ResourceNotFound, detail));
-        };
-        if !is_waiting {
-            let (tenant, id) = schedule_id(&scans)?;
-            let command = TriggerSchedule {
-                tenant,
-                id,
-                payload: None,
-                // A scan that is running may have read the job before it changed.
-                overlap: Some(Overlap::Allow),
-                traceparent: None,
-            };
-            self.carry_or_refuse(call, &Purpose::unkeyed(None), command.into())
-                .await?;
-        }
-        Ok(())
+        api.carry_or_refuse(call, &Purpose::unkeyed(None), command.into())
+            .await?;
     }
+    Ok(())
 }
 
 /// `None`: there is no such schedule.

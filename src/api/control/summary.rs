@@ -164,67 +164,65 @@ impl Tally {
     }
 }
 
-impl Api {
-    pub(crate) fn control_summary(&self) -> Result<FullSummary, Error> {
-        let (now, copy) = (self.leader.now(), self.replica.rehearsal()?);
-        let reader = &copy.read();
-        let onlooker = Onlooker {
-            reader,
-            rights: &Rights::everything(),
-            now,
-        };
-        let (registry, mut all) = (reader.registry(), FullSummary::default());
-        let states = health_states().map(|state| (state.to_owned(), 0));
-        all.base.resources.extend(states);
-        for row in registry.providers()? {
-            all.base.providers.push(onlooker.provider(&row));
-        }
-        onlooker.walk(None, None, |spec, health| {
-            onlooker.count_resource(&mut all, spec, &health)?;
-            Ok(ControlFlow::Continue(()))
-        })?;
-        for plan in registry.plans()? {
-            onlooker.count_plan(&mut all, &plan)?;
-        }
-        Ok(all)
+pub(crate) fn control_summary(api: &Api) -> Result<FullSummary, Error> {
+    let (now, copy) = (api.leader.now(), api.replica.rehearsal()?);
+    let reader = &copy.read();
+    let onlooker = Onlooker {
+        reader,
+        rights: &Rights::everything(),
+        now,
+    };
+    let (registry, mut all) = (reader.registry(), FullSummary::default());
+    let states = health_states().map(|state| (state.to_owned(), 0));
+    all.base.resources.extend(states);
+    for row in registry.providers()? {
+        all.base.providers.push(onlooker.provider(&row));
     }
+    onlooker.walk(None, None, |spec, health| {
+        onlooker.count_resource(&mut all, spec, &health)?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    for plan in registry.plans()? {
+        onlooker.count_plan(&mut all, &plan)?;
+    }
+    Ok(all)
+}
 
-    /// Adds the health of its resources to each plan that has succeeded.
-    pub(crate) fn with_outcomes(
-        &self,
-        call: &Call,
-        plans: Vec<wire::Plan>,
-    ) -> Result<Vec<Extended<wire::Plan, PlanHealth>>, Error> {
-        let has_succeeded = |plan: &wire::Plan| plan.status == PlanStatus::Succeeded;
-        let done = plans.iter().filter(|plan| has_succeeded(plan));
-        let collections: BTreeSet<_> = done.map(|plan| plan.collection.as_str()).collect();
-        let mut tallies = BTreeMap::<String, Tally>::new();
-        if !collections.is_empty() {
-            let copy = match call.rehearsal.clone() {
-                Some(copy) => copy,
-                None => self.replica.rehearsal()?.into(),
-            };
-            let onlooker = Onlooker {
-                reader: &copy.read(),
-                rights: &call.rights,
-                now: self.leader.now(),
-            };
-            for collection in collections {
-                onlooker.walk(Some(collection), None, |spec, health| {
-                    tallies.entry(spec.plan.clone()).or_default().count(&health);
-                    Ok(ControlFlow::Continue(()))
-                })?;
-            }
-        }
-        let extend = |mut plan: wire::Plan| {
-            let mut added = PlanHealth::default();
-            let tally = tallies.get(&plan.plan_hash);
-            if let Some(tally) = tally.filter(|_| has_succeeded(&plan)) {
-                let (outcome, detail) = tally.verdict();
-                (added.outcome, plan.detail) = (Some(outcome.to_owned()), detail);
-            }
-            Extended::new(plan, added)
+/// Adds the health of its resources to each plan that has succeeded.
+pub(crate) fn with_outcomes(
+    api: &Api,
+    call: &Call,
+    plans: Vec<wire::Plan>,
+) -> Result<Vec<Extended<wire::Plan, PlanHealth>>, Error> {
+    let has_succeeded = |plan: &wire::Plan| plan.status == PlanStatus::Succeeded;
+    let done = plans.iter().filter(|plan| has_succeeded(plan));
+    let collections: BTreeSet<_> = done.map(|plan| plan.collection.as_str()).collect();
+    let mut tallies = BTreeMap::<String, Tally>::new();
+    if !collections.is_empty() {
+        let copy = match call.rehearsal.clone() {
+            Some(copy) => copy,
+            None => api.replica.rehearsal()?.into(),
         };
-        Ok(plans.into_iter().map(extend).collect())
+        let onlooker = Onlooker {
+            reader: &copy.read(),
+            rights: &call.rights,
+            now: api.leader.now(),
+        };
+        for collection in collections {
+            onlooker.walk(Some(collection), None, |spec, health| {
+                tallies.entry(spec.plan.clone()).or_default().count(&health);
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
     }
+    let extend = |mut plan: wire::Plan| {
+        let mut added = PlanHealth::default();
+        let tally = tallies.get(&plan.plan_hash);
+        if let Some(tally) = tally.filter(|_| has_succeeded(&plan)) {
+            let (outcome, detail) = tally.verdict();
+            (added.outcome, plan.detail) = (Some(outcome.to_owned()), detail);
+        }
+        Extended::new(plan, added)
+    };
+    Ok(plans.into_iter().map(extend).collect())
 }

@@ -9,8 +9,7 @@ use serde_json::Value;
 
 use crate::convert::{http_call, same_as_path};
 use crate::issues::{At, Issues};
-use crate::problem::Error;
-use crate::reply::unwritable;
+use crate::problem::{Error, unwritable};
 use punctual_base::ids::ChannelId;
 use punctual_wire::{self as wire, ChannelType, HttpCall, Json, limits};
 

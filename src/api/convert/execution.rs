@@ -1,9 +1,9 @@
 //! Executions, in both directions.
 
+use crate::convert::filters::group_name;
 use crate::convert::queue::preference_out;
 use crate::convert::schedule::{TemplateWire, template};
 use crate::convert::{execution_name, key, notify, policy, queue_name};
-use crate::handlers::executions::group_name;
 use crate::issues::{At, Issues};
 use punctual_base::ids::{ExecutionId, QueueId, Revision, TenantId};
 use punctual_base::time::Timestamp;
@@ -13,8 +13,7 @@ use punctual_model::command::outcome::CancelDid;
 use punctual_model::execution::{Attempt, Execution, ExecutionState};
 use punctual_model::lease::Lease;
 use punctual_state::reader::Found;
-use punctual_wire::limits;
-use punctual_wire::{self as wire, Json};
+use punctual_wire::{self as wire, Json, limits};
 
 /// Towards the command. `None` when something was noted. `now` is the cluster's clock, `fingerprint` that of the body as
 /// it was sent.

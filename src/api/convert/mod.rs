@@ -8,9 +8,11 @@
 pub mod audit;
 pub mod batch;
 pub mod brake;
+pub mod calendar;
 pub mod chain;
 pub mod channel;
 pub mod execution;
+pub mod filters;
 pub mod http_call;
 pub mod json;
 pub mod lease;

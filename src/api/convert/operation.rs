@@ -1,9 +1,8 @@
 //! Operations, in both directions.
 
+use crate::convert::filters::{group_name, group_of, label_of, reversed};
 use crate::convert::{paused, policy, queue_name, schedule_name};
 use crate::defaults;
-use crate::handlers::executions::{group_name, group_of};
-use crate::handlers::{label_of, reversed};
 use crate::issues::{At, Issues};
 use crate::problem::Error;
 use punctual_base::ids::{OperationId, Revision, TenantId};
@@ -12,8 +11,7 @@ use punctual_model::command::outcome::Refusal;
 use punctual_model::operation::{
     OPEN_MAX, Operation, OperationAction, OperationSpec, OperationState, ScheduleChanges, Selection,
 };
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 /// Reads an operation's name.
 ///

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use crate::deadline::is_out_of_time;
 use crate::issues::{At, Issues};
-use crate::offload::is_out_of_time;
 use punctual_base::rule::{RuleSpec, When};
 use punctual_base::time::date::CivilDate;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_calendar::{self as calendar, Calendars, Compiled, RuleError, ZoneData};
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 /// What reading a rule needs beside its text.
 #[derive(Clone, Copy)]

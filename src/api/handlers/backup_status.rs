@@ -31,34 +31,27 @@ pub(super) fn route() -> Route {
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     match call.rights.is_whole() {
-        true => Reply::json(200, &api.backup_status()),
+        true => Reply::json(200, &backup_status(&api)),
         false => Reply::json(200, &BackupStatus::default()),
     }
 }
 
-impl Api {
-    /// Says that this node has a backup schedule. Without one, old results are not shown and raise no alerts.
-    pub fn expect_backups(&self) {
-        self.expects_backups.store(true, Ordering::Relaxed);
+pub(crate) fn backup_status(api: &Api) -> BackupStatus {
+    let mut status = BackupStatus::default();
+    status.scheduled = api.expects_backups.load(Ordering::Relaxed);
+    if !status.scheduled {
+        return status;
     }
-
-    pub(crate) fn backup_status(&self) -> BackupStatus {
-        let mut status = BackupStatus::default();
-        status.scheduled = self.expects_backups.load(Ordering::Relaxed);
-        if !status.scheduled {
-            return status;
-        }
-        let now = self.leader.now();
-        let state = self.replica.resident();
-        if let Some(last) = &state.cluster.last_backup {
-            status.succeeded_at = Some(last.started_at.into());
-            status.age_ms = Some(now.since(last.started_at).0);
-            status.node = Some(last.node);
-            status.name = Some(last.name.clone());
-        }
-        let failed = state.cluster.failed_backup.as_ref();
-        status.error =
-            failed.and_then(|it| Some(format!("on node {}: {}", it.node, it.error.as_ref()?)));
-        status
+    let now = api.leader.now();
+    let state = api.replica.resident();
+    if let Some(last) = &state.cluster.last_backup {
+        status.succeeded_at = Some(last.started_at.into());
+        status.age_ms = Some(now.since(last.started_at).0);
+        status.node = Some(last.node);
+        status.name = Some(last.name.clone());
     }
+    let failed = state.cluster.failed_backup.as_ref();
+    status.error =
+        failed.and_then(|it| Some(format!("on node {}: {}", it.node, it.error.as_ref()?)));
+    status
 }

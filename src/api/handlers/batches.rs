@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use super::executions::submitted;
 use crate::Api;
-use crate::actions::Done;
+use crate::actions::{self, Done};
 use crate::call::Call;
 use crate::convert::batch::batch_out;
-use crate::http_jobs::Requests;
+use crate::http_jobs::{Requests, warnings_about_items};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use crate::reply::Reply;
@@ -72,7 +72,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 /// The batch that the path names.
 fn named(api: &Api, call: &Call) -> Result<JobBatch, Error> {
-    api.visible_batch(call, &call.tenant()?, call.part("batch"))
+    actions::batches::visible_batch(api, call, &call.tenant()?, call.part("batch"))
 }
 
 /// The response to a write: the batch that its outcome names, as it is now.
@@ -104,14 +104,17 @@ async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         ("on_failure", &body.on_failure),
         ("on_end", &body.on_end),
     ];
-    let warnings = api.warnings_about_items(follow_ups.into_iter().filter_map(|(field, job)| {
-        Some((
-            tenant.as_str(),
-            field,
-            Requests::of_submission(job.as_ref()?),
-        ))
-    }));
-    let done = api.create_batch(&call, &tenant, body, &purpose).await?;
+    let warnings = warnings_about_items(
+        &api,
+        follow_ups.into_iter().filter_map(|(field, job)| {
+            Some((
+                tenant.as_str(),
+                field,
+                Requests::of_submission(job.as_ref()?),
+            ))
+        }),
+    );
+    let done = actions::batches::create_batch(&api, &call, &tenant, body, &purpose).await?;
     Ok(reply(&api, &call, 201, &done)?.warning_of(&warnings))
 }
 

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use super::kinds::kind_name;
 use super::tenants::key_name;
-use super::{page_of, written_reply};
-use crate::Api;
+use super::written_reply;
 use crate::call::Call;
 use crate::convert::brake::{brake_out, spec};
-use crate::cursor::ListQuery;
+use crate::cursor::{ListQuery, page_of};
+use crate::http_jobs::notification_warnings;
 use crate::issues::Issues;
 use crate::problem::{Code, Error};
 use crate::reads::{queue_no, tenant_no};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
+use crate::{Api, actions};
 use punctual_base::ids::Revision;
 use punctual_model::brake::{Brake, BrakeScope};
 use punctual_model::command::admin::{AdminCommand, PutBrake};
@@ -97,15 +98,14 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         spec: spec.clone(),
     }));
     let purpose = api.purpose(&call, None)?;
-    let done = api
-        .administer(&call, format!("brake {scope}"), &purpose, command)
+    let done = actions::admin::administer(&api, &call, format!("brake {scope}"), &purpose, command)
         .await?;
     let owner = match &scope {
         BrakeScope::Key { tenant, .. } => tenant.as_str(),
         _ => "default",
     };
     let notify = spec.as_ref().and_then(|spec| spec.notify.as_ref());
-    let warnings = api.notification_warnings(owner, notify);
+    let warnings = notification_warnings(&api, owner, notify);
     let Some((spec, revision)) = super::first_written(&done, spec) else {
         return Ok(written_reply(&done, &shown(&api, &call, &scope))?.warning_of(&warnings));
     };

@@ -2,28 +2,24 @@
 
 use std::sync::Arc;
 
-use super::{deleted_reply, moves, page_of, precondition, written_reply};
+use super::{deleted_reply, moves, precondition, written_reply};
 use crate::Api;
 use crate::actions::Done;
 use crate::call::{Call, no_name};
-use crate::convert::rule::dates;
-use crate::convert::same_as_path;
-use crate::cursor::ListQuery;
-use crate::issues::{At, Issues};
+use crate::convert::calendar::{spec, spec_out};
+use crate::cursor::{ListQuery, page_of};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::{CalendarId, Revision, TenantNo};
 use punctual_base::rule::CalendarSpec;
-use punctual_base::time::date::CivilDate;
-use punctual_calendar::CalendarDays;
 use punctual_model::almanac::CalendarVersion;
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::command::schedules::PutCalendar;
 use punctual_state::reader::Reader;
-use punctual_wire::{self as wire, limits};
+use punctual_wire as wire;
 
 const ALL: &str = "/v1/tenants/{tenant}/calendars";
 const ITEM: &str = "/v1/tenants/{tenant}/calendars/{calendar}";
@@ -61,65 +57,6 @@ pub(super) fn routes() -> Vec<Route> {
 fn name(call: &Call) -> Result<CalendarId, Error> {
     CalendarId::new(call.part("calendar"))
         .map_err(|e| no_name("calendar", Code::InvalidParameter, &e))
-}
-
-pub(crate) fn spec(body: wire::Calendar, id: &CalendarId) -> Result<CalendarSpec, Error> {
-    let (mut issues, root) = (Issues::default(), At::Root);
-    same_as_path(
-        &mut issues,
-        &root.key("calendar"),
-        body.calendar.as_deref(),
-        id.as_str(),
-    );
-    let mut dates = |field, texts| {
-        dates(
-            &mut issues,
-            &root.key(field),
-            texts,
-            &limits::CALENDAR_DATES,
-        )
-    };
-    let spec = CalendarSpec {
-        description: body.description.unwrap_or_default(),
-        exclude_rules: body.exclude_rules.unwrap_or_default(),
-        include_rules: body.include_rules.unwrap_or_default(),
-        exclude_dates: dates("exclude_dates", body.exclude_dates),
-        include_dates: dates("include_dates", body.include_dates),
-    };
-    issues.length(
-        &root.key("description"),
-        spec.description.len(),
-        &limits::DESCRIPTION_BYTES,
-    );
-    for (field, rules) in [
-        ("exclude_rules", &spec.exclude_rules),
-        ("include_rules", &spec.include_rules),
-    ] {
-        let at = root.key(field);
-        issues.length(&at, rules.len(), &limits::CALENDAR_RULES);
-        for (i, rule) in rules.iter().enumerate() {
-            issues.length(&at.index(i), rule.len(), &limits::CALENDAR_RULE_BYTES);
-        }
-    }
-    if issues.is_empty()
-        && let Err(error) = CalendarDays::new(&spec)
-    {
-        issues.add_at(error.pointer, error.code, error.detail);
-    }
-    issues.finish_with(Some(spec))
-}
-
-/// What a person defined.
-pub(crate) fn spec_out(spec: &CalendarSpec) -> wire::Calendar {
-    let texts = |dates: &[CivilDate]| Some(dates.iter().map(ToString::to_string).collect());
-    wire::Calendar {
-        description: Some(spec.description.clone()),
-        exclude_rules: Some(spec.exclude_rules.clone()),
-        include_rules: Some(spec.include_rules.clone()),
-        exclude_dates: texts(&spec.exclude_dates),
-        include_dates: texts(&spec.include_dates),
-        ..wire::Calendar::default()
-    }
 }
 
 /// A definition with what has to be read for it; written out after the memory is let go.

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{deleted_reply, page_of, precondition, written_reply};
+use super::{deleted_reply, precondition, written_reply};
 use crate::Api;
-use crate::access::Rights;
-use crate::actions::{Done, unexpected};
+use crate::access::{Rights, may_define};
+use crate::actions::{self, Done, unexpected};
 use crate::call::{Call, no_name};
 use crate::convert::channel;
-use crate::cursor::ListQuery;
+use crate::cursor::{ListQuery, page_of};
+use crate::http_jobs::{channel_warnings, lacks_channel_senders};
 use crate::issues::At;
-use crate::problem::{Code, Error};
+use crate::problem::{Code, Error, unwritable};
 use crate::reads::tenant_no;
-use crate::reply::{Reply, unwritable};
+use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::http_job;
 use punctual_base::ids::{ChannelId, ExecutionId, Revision, TenantNo};
@@ -121,7 +122,8 @@ fn find(api: &Api, call: &Call) -> Result<Channel, Error> {
 fn with_warnings(api: &Api, call: &Call, row: &Channel) -> (wire::Channel, Revision) {
     let mut out = shown(call, row);
     let whole = channel::shown(&row.definition, true);
-    out.status.get_or_insert_default().warnings = api.channel_warnings(call.part("tenant"), &whole);
+    out.status.get_or_insert_default().warnings =
+        channel_warnings(api, call.part("tenant"), &whole);
     (out, row.revision)
 }
 
@@ -140,15 +142,6 @@ async fn write(
     let purpose = api.purpose(call, None)?;
     let done = api.carry_or_refuse(call, &purpose, command.into()).await;
     done.map_err(|error| precondition(call, error))
-}
-
-/// Messages quote logs, so a token must not send them anywhere unless it may read them.
-pub(crate) fn may_define(rights: &Rights) -> Result<(), Error> {
-    let detail = "a channel receives the errors and logs of jobs, so defining one needs a token that may see payloads";
-    match rights.sees_payloads() {
-        true => Ok(()),
-        false => Err(Error::new(Code::Forbidden, detail)),
-    }
 }
 
 async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -227,7 +220,8 @@ fn test_job(api: &Api, call: &Call, id: &ChannelId) -> Result<wire::SubmitExecut
 async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (row, tenant) = (find(&api, &call)?, call.tenant()?);
     let job = test_job(&api, &call, &row.id)?;
-    let command = api.submission(&call, &At::Root, job, (&tenant, api.leader.now()))?;
+    let command =
+        actions::executions::submission(&api, &call, &At::Root, job, (&tenant, api.leader.now()))?;
     let purpose = api.purpose(&call, None)?;
     let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
     let Outcome::Submitted { execution, .. } = &done.outcome else {
@@ -251,7 +245,7 @@ async fn wait_for_test(
     row: &Channel,
     id: &ExecutionId,
 ) -> Result<Option<String>, Error> {
-    if api.lacks_channel_senders() {
+    if lacks_channel_senders(api) {
         return Ok(Some(NOT_STARTED.to_owned()));
     }
     api.leader

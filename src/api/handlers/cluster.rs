@@ -3,24 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Api;
 use crate::access::Right;
 use crate::call::Call;
 use crate::convert::paused;
-use crate::defaults;
 use crate::handlers::pauses::carry_pause;
 use crate::issues::{At, Issues};
+use crate::members::change_members;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Handler, Route, handler};
-use punctual_base::record;
+use crate::{Api, defaults};
 use punctual_base::time::Millis;
-use punctual_base::width;
+use punctual_base::{record, width};
 use punctual_leader::clock::has_begun;
 use punctual_model::command::admin::PauseScope;
 use punctual_raft::{ConsensusStatus, MembershipError, NodeAddress};
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 /// How long a joining node may take to get the log.
 const CATCH_UP: Duration = Duration::from_secs(60);
@@ -278,7 +276,7 @@ async fn add_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     if call.rehearsal.is_some() {
         return would_add(&api, body.node, address, body.voter);
     }
-    let change = api.change_members(&call).await;
+    let change = change_members(&api, &call).await;
     api.consensus.add_learner(body.node, address).await?;
     change.record().await;
     if body.voter.unwrap_or(defaults::VOTER) {
@@ -363,7 +361,7 @@ async fn remove_member(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .parse()
         .map_err(|_| Error::parameter("path:node", format!("{text:?} is not a valid node id")))?;
     if call.rehearsal.is_none() {
-        let change = api.change_members(&call).await;
+        let change = change_members(&api, &call).await;
         if is_leader_that_can_leave(&api, node) {
             change.record_removal_of(node).await;
         }

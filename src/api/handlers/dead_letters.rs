@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::operations;
 use crate::Api;
 use crate::access::Right;
-use crate::actions::{Done, unexpected};
+use crate::actions::{self, Done, unexpected};
 use crate::call::Call;
 use crate::convert::execution_name;
+use crate::handlers::operations::read_operation;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
@@ -65,7 +66,7 @@ async fn put_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = api.purpose(&call, None)?;
     let object = format!("queue {queue}");
     let command = AdminCommand::PutDeadLetterLimit(PutDeadLetterLimit { queue, max });
-    let done = api.administer(&call, object, &purpose, command).await?;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };
@@ -108,9 +109,9 @@ async fn act(api: &Arc<Api>, call: &Call, action: OperationAction) -> Result<Rep
     let tenant = call.tenant()?;
     tenant_no(&api.replica.resident(), &tenant)?;
     api.check_batch(&purpose, tenant.as_str(), ids.len())?;
-    let results = api
-        .deal_with_dead_letters(call, &tenant, (action, ids), &purpose)
-        .await?;
+    let results =
+        actions::executions::deal_with_dead_letters(api, call, &tenant, (action, ids), &purpose)
+            .await?;
     let index = results.iter().flatten().map(|done| done.index).max();
     let items = names
         .into_iter()
@@ -177,7 +178,7 @@ async fn by_filter(
         set: None,
     };
     let (done, found) = operations::begin(api, call, wanted).await?;
-    let mut operation = api.read_operation(call, operations::wrote(&done)?.1)?;
+    let mut operation = read_operation(api, call, operations::wrote(&done)?.1)?;
     if call.rehearsal.is_some() {
         operation.sample = found.sample;
     }

@@ -7,18 +7,18 @@ mod source;
 
 use std::sync::Arc;
 
-pub(crate) use self::groups::{group_name, group_of};
 use self::source::Source;
 use crate::Api;
-use crate::actions::{Done, unexpected};
+use crate::actions::{self, Done, unexpected};
 use crate::call::Call;
 use crate::convert::chain::execution_added;
 use crate::convert::execution::cancelled_out;
+use crate::convert::filters::state_filter;
 use crate::cursor::ListQuery;
 use crate::handlers::{deleted_reply, words};
-use crate::http_jobs::Requests;
+use crate::http_jobs::{Requests, warnings_about};
 use crate::problem::{Code, Error};
-use crate::reads::{Image, show_execution, tenant_no};
+use crate::reads::{Image, read_execution, show_execution, tenant_no};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::ids::{ExecutionId, Revision, TenantId, TenantNo};
@@ -177,8 +177,8 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::SubmitExecution = call.body()?;
     let tenant = call.tenant()?;
     let purpose = api.purpose(&call, None)?;
-    let warnings = api.warnings_about(tenant.as_str(), &Requests::of_submission(&body));
-    let done = api.submit_execution(&call, &tenant, body, purpose).await?;
+    let warnings = warnings_about(&api, tenant.as_str(), &Requests::of_submission(&body));
+    let done = actions::executions::submit_execution(&api, &call, &tenant, body, purpose).await?;
     Ok(made_reply(&api, &call, &tenant, &done)?.warning_of(&warnings))
 }
 
@@ -216,7 +216,7 @@ fn shown_after(
         Ok((Written::Created | Written::Replaced, _)) => Image::CreatedAt(done.index),
         _ => Image::Basic,
     };
-    match api.read_execution(call, tenant, id, image) {
+    match read_execution(api, call, tenant, id, image) {
         Err(error) if error.code == Code::ExecutionNotFound => {
             let bare = wire::Execution {
                 execution_id: id.to_string(),
@@ -269,18 +269,8 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     }
     let is_full = is_full && call.rights.sees_payloads();
     let image = if is_full { Image::Full } else { Image::Basic };
-    let (shown, revision) = api.read_execution(&call, &tenant, &id, image)?;
+    let (shown, revision) = read_execution(&api, &call, &tenant, &id, image)?;
     Ok(Reply::json(200, &shown)?.etag(revision))
-}
-
-/// Reads a state in a filter, where the everyday words `running` and `failed` are accepted too.
-#[must_use]
-pub fn state_filter(word: &str) -> Option<ExecutionState> {
-    match word {
-        "running" => Some(ExecutionState::Leased),
-        "failed" => Some(ExecutionState::DeadLettered),
-        _ => ExecutionState::from_word(word),
-    }
 }
 
 async fn list_all(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -361,7 +351,7 @@ async fn cancel(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mode = body.mode.unwrap_or_default();
     let (tenant, id) = (call.tenant()?, call.execution()?);
     let target = (tenant.clone(), id.clone());
-    let done = api.cancel_execution(&call, target, mode, &purpose).await?;
+    let done = actions::executions::cancel_execution(&api, &call, target, mode, &purpose).await?;
     let Outcome::Cancelled(did) = done.outcome else {
         return Err(unexpected(&done.outcome));
     };
@@ -381,6 +371,6 @@ async fn cancel(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let target = (call.tenant()?, call.execution()?);
     let purpose = api.purpose(&call, None)?;
-    let done = api.delete_execution(&call, target, &purpose).await?;
+    let done = actions::executions::delete_execution(&api, &call, target, &purpose).await?;
     Ok(deleted_reply(&done))
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc::{Sender, channel};
 
 use self::consumer::Consumer;
-use crate::actions::unexpected;
+use crate::actions::{self, unexpected};
 use crate::call::Call;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
@@ -105,9 +105,8 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let retention = (body.enabled != Some(false)).then_some(keep);
     let command = AdminCommand::PutFeed(PutFeed { retention });
     let purpose = api.purpose(&call, None)?;
-    let done = api
-        .administer(&call, "feed".to_owned(), &purpose, command)
-        .await?;
+    let done =
+        actions::admin::administer(&api, &call, "feed".to_owned(), &purpose, command).await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };
@@ -171,7 +170,7 @@ async fn send(
         let mut text = String::new();
         for event in &page.events {
             let data =
-                serde_json::to_string(event).map_err(|error| crate::reply::unwritable(&error))?;
+                serde_json::to_string(event).map_err(|error| crate::problem::unwritable(&error))?;
             text += &format!("id: {}\ndata: {data}\n\n", event.event_id);
         }
         if page.events.is_empty() {

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::Api;
 use crate::call::Call;
 use crate::convert::lease::queue_name_of;
-use crate::offload::is_out_of_time;
+use crate::deadline::is_out_of_time;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
+use crate::{Api, reads};
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::{Millis, Timestamp};
 use punctual_base::width;
@@ -197,7 +197,7 @@ impl Load {
         };
         let tenant = owner.id.clone();
         drop(reader);
-        let rule = api.compile(call, &tenant, (&row, &status))?;
+        let rule = reads::compile(api, call, &tenant, (&row, &status))?;
         let tenant = tenant.to_string();
         let occurrences = self.add(&rule, &status, first, row.spec.rule.max_occurrences);
         Ok((occurrences > 0).then(|| wire::ForecastSchedule {

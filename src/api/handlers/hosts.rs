@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{deleted_reply, page_of};
+use super::deleted_reply;
 use crate::Api;
 use crate::access::Rights;
 use crate::actions::Done;
 use crate::call::Call;
 use crate::convert::lease::EVERY_QUEUE;
-use crate::cursor::ListQuery;
+use crate::cursor::{ListQuery, page_of};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use crate::reply::Reply;

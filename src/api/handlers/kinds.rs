@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{page_of, pauses};
+use super::pauses;
 use crate::Api;
 use crate::call::Call;
 use crate::convert::paused;
-use crate::cursor::ListQuery;
+use crate::cursor::{ListQuery, page_of};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Handler, Route, handler};

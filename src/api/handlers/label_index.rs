@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::actions::unexpected;
+use crate::actions::{self, unexpected};
 use crate::call::Call;
 use crate::convert::label_name;
 use crate::issues::{At, Issues};
@@ -49,7 +49,7 @@ async fn put_labels(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let object = format!("tenant {tenant}");
     let labels = body.labels.into_iter().collect();
     let command = AdminCommand::PutIndexedLabels(PutIndexedLabels { tenant, labels });
-    let done = api.administer(&call, object, &purpose, command).await?;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::Api;
 use crate::access::Right;
-use crate::actions::Purpose;
+use crate::actions::{self, Purpose};
 use crate::call::Call;
 use crate::convert::{execution_name, lease, tenant};
 use crate::issues::{At, Issues};
-use crate::logs::write::{self, Output};
+use crate::logs::write::{self, Output, last_logs};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use crate::reply::Reply;
@@ -19,8 +19,7 @@ use crate::routes::{Handler, Route, handler};
 use punctual_base::ids::{QueueId, TenantId, WorkerId};
 use punctual_model::command::leases::{ExpireItem, ITEMS_MAX, LeaseRef, ReportItem};
 use punctual_model::command::outcome::{LostReason, Refusal, ReportResult};
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 /// How long the reports inside a claim count against `tenant_writes` at most.
 const REPORTS_WRITTEN: Duration = Duration::from_millis(250);
@@ -163,7 +162,13 @@ async fn claim(api: Arc<Api>, call: Call, queue: Option<QueueId>) -> Result<Repl
     let heard = heard(&api, &call, &mut claim.reports);
     if call.rehearsal.is_some() {
         // No leases: a worker might run them.
-        let results = Box::pin(api.rehearse_reports(&call, claim.worker, claim.reports)).await?;
+        let results = Box::pin(actions::leases::rehearse_reports(
+            &api,
+            &call,
+            claim.worker,
+            claim.reports,
+        ))
+        .await?;
         let reports = lease::results_out(&items, &woven(&heard, results));
         let answer = wire::ClaimResult {
             reports,
@@ -262,7 +267,7 @@ async fn put_logs_first(
     if logs.is_empty() {
         return 0;
     }
-    let mut chunks = Box::pin(api.last_logs(call, worker, &logs)).await;
+    let mut chunks = Box::pin(last_logs(api, call, worker, &logs)).await;
     let count = chunks.len();
     chunks.append(items);
     *items = chunks;
@@ -304,7 +309,13 @@ async fn said(
     let mut results = match call.rehearsal {
         None => Vec::with_capacity(references.len()),
         Some(_) => {
-            Box::pin(api.rehearse_reports(call, worker.clone(), std::mem::take(&mut items))).await?
+            Box::pin(actions::leases::rehearse_reports(
+                &api,
+                call,
+                worker.clone(),
+                std::mem::take(&mut items),
+            ))
+            .await?
         }
     };
     let chunks = put_logs_first(&api, call, (&worker, logs), &mut items).await;
@@ -376,7 +387,7 @@ async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
         leases
     };
-    let revoked = api.revoke_leases(&call, &leases, &purpose).await?;
+    let revoked = actions::leases::revoke_leases(&api, &call, &leases, &purpose).await?;
     let answer = wire::RevokeResult {
         revoked: revoked.count,
     };

@@ -9,15 +9,15 @@ use tokio::sync::mpsc::{Sender, channel};
 
 use crate::Api;
 use crate::access::Right;
-use crate::actions::unexpected;
+use crate::actions::{self, unexpected};
 use crate::call::Call;
 use crate::convert::lease;
 use crate::issues::{At, Issues};
 use crate::logs::read::LogReader;
-use crate::logs::write;
+use crate::logs::write::{self, append_logs};
 use crate::offload::Caller;
-use crate::problem::{Code, Error};
-use crate::reply::{Pieces, Reply, unwritable};
+use crate::problem::{Code, Error, unwritable};
+use crate::reply::{Pieces, Reply};
 use crate::routes::{Route, Waits, handler};
 use punctual_model::command::admin::AdminCommand;
 use punctual_model::command::outcome::{Outcome, Refusal};
@@ -123,7 +123,7 @@ async fn append(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     issues.length(&At::Root.key("logs"), body.logs.len(), &limits::BATCH_ITEMS);
     let outputs = write::outputs(&mut issues, body.logs);
     let worker = issues.finish_with(worker)?;
-    Reply::json(200, &api.append_logs(&call, &worker, &outputs).await?)
+    Reply::json(200, &append_logs(&api, &call, &worker, &outputs).await?)
 }
 
 async fn get_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -148,7 +148,7 @@ async fn put_limit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = api.purpose(&call, None)?;
     let object = format!("queue {queue}");
     let command = AdminCommand::PutLogLimit(PutLogLimit { queue, max_bytes });
-    let done = api.administer(&call, object, &purpose, command).await?;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };

@@ -2,7 +2,7 @@
 
 pub mod audit;
 pub mod backup;
-mod backup_status;
+pub(crate) mod backup_status;
 mod batches;
 mod brakes;
 pub(crate) mod calendars;
@@ -23,10 +23,10 @@ mod moves;
 pub mod operations;
 mod overview;
 mod pauses;
-mod plans;
-mod providers;
+pub(crate) mod plans;
+pub(crate) mod providers;
 pub mod queues;
-mod resources;
+pub(crate) mod resources;
 pub mod schedules;
 pub(crate) mod sso;
 mod subscriptions;
@@ -43,14 +43,16 @@ use serde::Serialize;
 use crate::access::Right;
 use crate::actions::{Done, unexpected};
 use crate::call::Call;
+use crate::control;
+use crate::convert::filters::reversed;
 use crate::cursor::ListQuery;
 use crate::problem::{Code, Error};
-use crate::reply::{Reply, unwritable};
+use crate::reply::Reply;
 use crate::routes::Route;
 use punctual_base::ids::Revision;
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::{Outcome, Written};
-use punctual_wire::{Instant, Json, Page, limits};
+use punctual_wire::Instant;
 
 /// Every call.
 #[must_use]
@@ -61,9 +63,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(needing(Right::Produce, operations::routes()));
     rows.extend(needing(Right::Produce, batches::routes()));
     rows.extend(needing(Right::Operate, hosts::routes()));
-    rows.extend(plans::routes());
-    rows.extend(resources::routes());
-    rows.extend(providers::routes());
+    rows.extend(control::routes());
     rows.extend(explain::routes());
     rows.extend(needing(Right::Operate, calendars::routes()));
     rows.extend(needing(Right::Operate, channels::routes()));
@@ -89,7 +89,7 @@ pub fn all() -> Vec<Route> {
     rows.extend(backup::routes());
     rows.push(backup_status::route());
     rows.extend(system::routes());
-    rows.into_iter().map(plans::with_force).collect()
+    rows.into_iter().map(control::with_force).collect()
 }
 
 /// The rows of one area, with what those ask that say nothing themselves.
@@ -135,45 +135,6 @@ fn deleted_reply(done: &Done) -> Reply {
         .replayed(done.is_replayed)
 }
 
-/// A page of what is held in memory, in the order of its names. It ends at a number of bytes too: a name may carry a few
-/// bytes or a thousand weights.
-fn page_of<K: AsRef<str>, T: Serialize>(
-    query: &ListQuery,
-    all: impl Iterator<Item = (K, T)>,
-) -> Result<Reply, Error> {
-    let start = query
-        .position
-        .as_deref()
-        .and_then(|p| std::str::from_utf8(p).ok())
-        .map(str::to_owned);
-    let (mut items, mut bytes) = (Vec::new(), 0);
-    let mut last: Option<Vec<u8>> = None;
-    for (name, item) in all {
-        if start.as_deref().is_some_and(|start| name.as_ref() <= start) {
-            continue;
-        }
-        let item = Json::from_value(&item).map_err(|error| unwritable(&error))?;
-        bytes += item.text().len();
-        let is_full = items.len() >= query.page_size || bytes > limits::PAGE_BYTES.longest();
-        if is_full && !items.is_empty() {
-            let next_cursor = query.next(last);
-            return Reply::json(200, &Page { items, next_cursor });
-        }
-        last = Some(name.as_ref().as_bytes().to_vec());
-        items.push(item);
-    }
-    let next_cursor = None;
-    Reply::json(200, &Page { items, next_cursor })
-}
-
-/// Reads a wish for a label: Filter by `name=value`, or by `name`.
-pub(crate) fn label_of(text: &str) -> (String, Option<String>) {
-    match text.split_once('=') {
-        Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
-        None => (text.to_owned(), None),
-    }
-}
-
 /// Reads a filter that is an instant.
 fn instant_filter(query: &ListQuery, name: &str) -> Result<Option<Timestamp>, Error> {
     let read = |text: &str| {
@@ -195,14 +156,6 @@ fn range_filter(
         Some(detail) => Err(Error::parameter(format!("query:{from}"), detail)),
         None => Ok(range),
     }
-}
-
-/// What is wrong with a range that begins after its end. It would find nothing, which looks like an answer.
-pub(crate) fn reversed(from: Option<Timestamp>, to: Option<Timestamp>) -> Option<String> {
-    let (from, to) = from.zip(to).filter(|(from, to)| from > to)?;
-    Some(format!(
-        "{from} is later than the end of the range, {to}; swap them"
-    ))
 }
 
 /// Reads a filter that is one of some words, or several of them separated by commas.

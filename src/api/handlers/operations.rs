@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use super::page_of;
 use crate::Api;
 use crate::access::{Right, Rights};
-use crate::actions::{Done, unexpected};
+use crate::actions::{self, Done, unexpected};
 use crate::call::Call;
 use crate::convert::operation::{Care, changes, operation_of, operation_out, selection, spec};
 use crate::convert::tenant as tenant_name;
-use crate::cursor::ListQuery;
+use crate::cursor::{ListQuery, page_of};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
@@ -146,8 +145,7 @@ pub(super) async fn begin(
     let looked_for = wanted.clone();
     let found = api.long_read(move |api| Ok(count(&api.replica, no, &looked_for)?));
     let found = found.await?;
-    let done = api
-        .begin_operation(call, &tenant, (wanted, &found), &purpose)
+    let done = actions::operations::begin_operation(api, call, &tenant, (wanted, &found), &purpose)
         .await?;
     Ok((done, found))
 }
@@ -160,7 +158,7 @@ pub(super) fn began_reply(
     found: Count,
 ) -> Result<Reply, Error> {
     let (written, id) = wrote(done)?;
-    let mut shown = api.read_operation(call, id)?;
+    let mut shown = read_operation(api, call, id)?;
     if call.rehearsal.is_some() {
         shown.sample = found.sample;
     }
@@ -215,25 +213,23 @@ fn named(call: &Call) -> Result<OperationId, Error> {
     operation_of(call.part("operation")).map_err(|_| Refusal::OperationNotFound.into())
 }
 
-impl Api {
-    /// An operation as it is now, or in the copy of a dry run.
-    pub(crate) fn read_operation(
-        &self,
-        call: &Call,
-        id: OperationId,
-    ) -> Result<wire::Operation, Error> {
-        let reader = self.state(call);
-        let row = reader.operations.get(&id);
-        let mut found = row
-            .and_then(|row| shown(&reader, &call.rights, row))
-            .ok_or(Refusal::OperationNotFound)?;
-        found.operation = call.told(id.0);
-        Ok(found)
-    }
+/// An operation as it is now, or in the copy of a dry run.
+pub(crate) fn read_operation(
+    api: &Api,
+    call: &Call,
+    id: OperationId,
+) -> Result<wire::Operation, Error> {
+    let reader = api.state(call);
+    let row = reader.operations.get(&id);
+    let mut found = row
+        .and_then(|row| shown(&reader, &call.rights, row))
+        .ok_or(Refusal::OperationNotFound)?;
+    found.operation = call.told(id.0);
+    Ok(found)
 }
 
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Reply::json(200, &api.read_operation(&call, named(&call)?)?)
+    Reply::json(200, &read_operation(&api, &call, named(&call)?)?)
 }
 
 async fn pause(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -252,15 +248,15 @@ async fn steer(api: Arc<Api>, call: Call, to: Steer) -> Result<Reply, Error> {
     let body: wire::SteerOperation = call.body_or_default()?;
     let id = named(&call)?;
     // Who does not reach it does not find it.
-    let action = api.read_operation(&call, id)?.action;
+    let action = read_operation(&api, &call, id)?.action;
     if action == OperationAction::DeleteTenant && !call.rights.may(Right::Administer) {
         let detail = "deleting a tenant needs a token with the role admin";
         return Err(Error::new(Code::Forbidden, detail));
     }
     let purpose = api.purpose(&call, body.reason)?;
-    let done = api.steer_operation(&call, id, to, &purpose).await?;
+    let done = actions::operations::steer_operation(&api, &call, id, to, &purpose).await?;
     let (written, id) = wrote(&done)?;
-    Ok(Reply::json(200, &api.read_operation(&call, id)?)?
+    Ok(Reply::json(200, &read_operation(&api, &call, id)?)?
         .at_index(done.index)
         .outcome(written)
         .replayed(done.is_replayed))

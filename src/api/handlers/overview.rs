@@ -9,9 +9,11 @@ use std::sync::Arc;
 use crate::Api;
 use crate::access::{Right, Rights};
 use crate::call::Call;
+use crate::convert::filters::group_name;
 use crate::disk::Space;
-use crate::handlers::executions::group_name;
+use crate::handlers::backup_status::backup_status;
 use crate::handlers::{cluster, operations};
+use crate::metrics::control::recent_summary;
 use crate::problem::Error;
 use crate::reads::show_execution;
 use crate::reply::Reply;
@@ -68,7 +70,7 @@ async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let mut answer = wire::Overview::default();
         if call.rights.is_whole() {
             all.extend(look.cluster());
-            all.extend(control(&*api.recent_summary()?));
+            all.extend(control(&*recent_summary(api)?));
             let (minutes, mut hour) = (api.leader.last_hour(), Activity::default());
             for (from, minute) in &minutes {
                 hour.join(minute);
@@ -184,7 +186,7 @@ impl Look<'_> {
                 "No other node confirms the leader's wall clock, so the cluster is not following it".to_owned(),
             );
         }
-        if let Some(error) = self.api.backup_status().error {
+        if let Some(error) = backup_status(self.api).error {
             add("backup", format!("The scheduled backup failed {error}"));
         }
         let status = self.api.consensus.status();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::Api;
-use crate::actions::Done;
+use crate::actions::{self, Done};
 use crate::call::Call;
 use crate::handlers::written_reply;
 use crate::issues::{At, Issues};
@@ -41,7 +41,7 @@ pub(super) async fn carry_pause(
         return Ok(Done::of(answer)?);
     }
     let end = pause_end(api, is_paused, &body)?;
-    api.set_pause(call, scope, is_paused, end, &purpose).await
+    actions::admin::set_pause(api, call, scope, is_paused, end, &purpose).await
 }
 
 /// When a pause ends by itself, and the ramp that follows its end.

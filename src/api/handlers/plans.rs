@@ -2,45 +2,21 @@
 
 use std::sync::Arc;
 
-use super::page_of;
 use crate::Api;
 use crate::access::Right;
 use crate::call::Call;
 use crate::control::applying::Decision;
-use crate::control::planning::Source;
-use crate::control::shown;
-use crate::cursor::ListQuery;
+use crate::control::planning::{Source, create_plan};
+use crate::control::summary::with_outcomes;
+use crate::control::{grants, shown};
+use crate::cursor::{ListQuery, page_of};
+use crate::http_jobs::manifest_warnings;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Handler, Route, handler};
 use punctual_model::command::control::PlanReview;
 use punctual_state::control::Registry;
 use punctual_wire as wire;
-
-/// Calls that edit what a manifest may manage.
-const EDITS: &[&str] = &[
-    "putSchedule",
-    "patchSchedule",
-    "deleteSchedule",
-    "putQueue",
-    "deleteQueue",
-    "putTenant",
-    "putCalendar",
-    "deleteCalendar",
-    "putChannel",
-    "deleteChannel",
-    "putTenantNotify",
-    "putQueueNotify",
-];
-
-/// Gives such a call its parameter.
-pub(super) fn with_force(route: Route) -> Route {
-    let about = "For admins: changes the object even if a manifest manages it, and records the change as drift. Without it, the response is 409 `managed_by_manifest`.";
-    match EDITS.contains(&route.id) {
-        true => route.param("force", "boolean", about),
-        false => route,
-    }
-}
 
 /// A repeat is known by the plan's hash, so there is no idempotency key.
 fn write(
@@ -58,7 +34,7 @@ fn write(
     }
 }
 
-pub(super) fn routes() -> Vec<Route> {
+pub(crate) fn routes() -> Vec<Route> {
     let plans = |route: Route| {
         route
             .adds_work()
@@ -169,26 +145,23 @@ fn decisions() -> [Route; 4] {
 
 async fn create(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let body: wire::CreatePlan = call.body()?;
-    let warnings = api.manifest_warnings(&body.manifests);
-    let plan = api.create_plan(&call, Source::Manifests(body)).await?;
+    let warnings = manifest_warnings(&api, &body.manifests);
+    let plan = create_plan(&api, &call, Source::Manifests(body)).await?;
     Ok(created(&plan)?.warning_of(&warnings))
 }
 
 async fn rollback(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    created(
-        &api.create_plan(&call, Source::History(call.body()?))
-            .await?,
-    )
+    created(&create_plan(&api, &call, Source::History(call.body()?)).await?)
 }
 
 async fn accept(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let source = Source::Drift(call.part("resource").to_owned());
-    created(&api.create_plan(&call, source).await?)
+    created(&create_plan(&api, &call, source).await?)
 }
 
 async fn fix(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let source = Source::Repairs(call.body()?);
-    created(&api.create_plan(&call, source).await?)
+    created(&create_plan(&api, &call, source).await?)
 }
 
 fn created(plan: &wire::Plan) -> Result<Reply, Error> {
@@ -221,7 +194,7 @@ async fn apply(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let plan = shown::plan_row(api.state(&call).registry(), call.part("plan"))?;
     let plan = shown::plan(&plan, api.leader.now());
-    let shown = api.long_read(move |api| api.with_outcomes(&call, vec![plan]));
+    let shown = api.long_read(move |api| with_outcomes(api, &call, vec![plan]));
     Reply::json(200, &shown.await?.first())
 }
 
@@ -232,7 +205,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let (view, ..) = api.replica.view();
         let (registry, mut plans) = (Registry(view.as_ref()), Vec::new());
         for plan in registry.plans()? {
-            plans.extend(rights.reaches_plan(registry, &plan)?.then_some(plan));
+            plans.extend(grants::reaches_plan(&rights, registry, &plan)?.then_some(plan));
         }
         Ok(plans)
     });
@@ -250,7 +223,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         .take(query.page_size + 1)
         .map(|(key, plan)| (key, shown::plan(plan, now)))
         .unzip();
-    let page = api.long_read(move |api| api.with_outcomes(&call, page));
+    let page = api.long_read(move |api| with_outcomes(api, &call, page));
     page_of(&query, keys.into_iter().zip(page.await?))
 }
 

@@ -3,15 +3,17 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::page_of;
 use super::resources::{position, sortable};
 use crate::Api;
-use crate::access::Right;
+use crate::access::{Right, person};
 use crate::call::Call;
 use crate::control::health::Onlooker;
-use crate::control::summary::health_states;
-use crate::control::{hidden_from_approver, person, repairs, shown};
-use crate::cursor::ListQuery;
+use crate::control::repairs::{self, evaluate_operation};
+use crate::control::reporting::report_step;
+use crate::control::scanning::{self, report_scan};
+use crate::control::summary::{control_summary, health_states};
+use crate::control::{grants, hidden_from_approver, shown};
+use crate::cursor::{ListQuery, page_of};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
@@ -21,7 +23,7 @@ use punctual_model::command::provider::SteerResource;
 use punctual_state::control::Registry;
 use punctual_wire::{self as wire, Json, ResourceAction, SyncState};
 
-pub(super) fn routes() -> Vec<Route> {
+pub(crate) fn routes() -> Vec<Route> {
     let report = |pattern, id, handler: Handler, summary| {
         Route::new("POST", pattern, id, handler)
             .says("plans", summary)
@@ -136,15 +138,17 @@ fn reads() -> [Route; 5] {
 }
 
 async fn step(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Reply::json(200, &api.report_step(&call).await?)
+    Reply::json(200, &report_step(&api, &call).await?)
 }
 
 async fn scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    Reply::json(200, &api.report_scan(&call).await?)
+    Reply::json(200, &report_scan(&api, &call).await?)
 }
 
 async fn request_scan(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    api.request_scan(&call).await.map(|()| Reply::empty())
+    scanning::request_scan(&api, &call)
+        .await
+        .map(|()| Reply::empty())
 }
 
 async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
@@ -186,7 +190,7 @@ async fn steer(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     };
     let done = api.carry_or_refuse(&call, &purpose, command.into()).await?;
     let evaluated = match action {
-        ResourceAction::Repair => api.evaluate_operation(&call, &before.name).await?,
+        ResourceAction::Repair => evaluate_operation(&api, &call, &before.name).await?,
         _ => None,
     };
     let reader = &api.state(&call);
@@ -233,7 +237,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     page_of(
         &query,
         rows.iter()
-            .filter(|row| call.rights.reaches_provider(&row.name))
+            .filter(|row| grants::reaches_provider(&call.rights, &row.name))
             .map(|row| (&row.name, onlooker.provider(row))),
     )
 }
@@ -324,5 +328,5 @@ async fn drift(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 }
 
 async fn summary(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    Reply::json(200, &api.long_read(|api| api.control_summary()).await?)
+    Reply::json(200, &api.long_read(|api| control_summary(api)).await?)
 }

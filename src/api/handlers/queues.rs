@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::Api;
 use crate::call::Call;
 use crate::convert::queue::{add_counts, queue_out, queue_spec, queue_spec_out};
-use crate::cursor::ListQuery;
-use crate::handlers::{deleted_reply, page_of, pauses, precondition, written_reply};
+use crate::cursor::{ListQuery, page_of};
+use crate::handlers::{deleted_reply, pauses, precondition, written_reply};
 use crate::issues::Issues;
 use crate::problem::{Code, Error};
 use crate::reads::{backlog, queue_no};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
+use crate::{Api, actions};
 use punctual_base::ids::{QueueId, Revision};
 use punctual_base::time::Millis;
 use punctual_model::command::admin::{AdminCommand, DeleteQueue, PauseScope, PutQueue};
@@ -164,7 +164,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     });
     let purpose = api.purpose(&call, None)?;
     let object = format!("queue {queue}");
-    let done = api.administer(&call, object, &purpose, command).await;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await;
     let done = done.map_err(|e| precondition(&call, e))?;
     let first = super::first_written(&done, spec);
     written_reply(&done, &shown_as(&api, &call, &queue, first)?)
@@ -197,7 +197,7 @@ async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         queue: queue.clone(),
         expect,
     });
-    match api.administer(&call, object, &purpose, command).await {
+    match actions::admin::administer(&api, &call, object, &purpose, command).await {
         Err(error) if error.code == Code::QueueInUse => Err(in_use(&api, queue, error).await?),
         done => Ok(deleted_reply(&done?)),
     }

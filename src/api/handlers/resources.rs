@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::page_of;
 use super::plans::descending;
 use crate::access::Right;
 use crate::call::Call;
 use crate::control::health::Onlooker;
-use crate::control::{policy, shown};
-use crate::cursor::ListQuery;
+use crate::control::native::{self, active_zones};
+use crate::control::{grants, policy, repairs, shown};
+use crate::cursor::{ListQuery, page_of};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
@@ -31,7 +31,7 @@ struct TestAdded {
     spec: policy::Added,
 }
 
-pub(super) fn routes() -> Vec<Route> {
+pub(crate) fn routes() -> Vec<Route> {
     let read = |pattern, id, handler: Handler, summary| {
         Route::new("GET", pattern, id, handler)
             .says("plans", summary)
@@ -131,7 +131,7 @@ async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             after = Some(last.name.clone());
             rows.extend(
                 page.into_iter()
-                    .filter(|row| call.rights.reaches_resource(row)),
+                    .filter(|row| grants::reaches_resource(&call.rights, row)),
             );
         }
         page_of(
@@ -158,7 +158,7 @@ async fn history(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         all.extend(earlier?);
     }
     all.extend(registry.archived(&name, ARCHIVED_SHOWN)?);
-    all.retain(|row| call.rights.reaches_resource(row));
+    all.retain(|row| grants::reaches_resource(&call.rights, row));
     if all.is_empty() {
         return Err(shown::no_resource());
     }
@@ -264,7 +264,7 @@ async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &At::Root.key("spec"),
         "",
         (spec, added.spec),
-        &api.active_zones(),
+        &active_zones(&api),
     )?;
     let state = ControlState {
         policies: [(String::new(), vec![version])].into(),
@@ -275,7 +275,8 @@ async fn test(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let (registry, mut plans) = (Registry(view.as_ref()), Vec::new());
         for plan in registry.plans()?.iter().rev().take(last as usize) {
             let collection = plan.frozen.collection.clone();
-            let evaluation = api.checker(plan.author.at)?.evaluate(
+            let evaluation = repairs::evaluate(
+                &native::checker(api, plan.author.at)?,
                 registry,
                 &state,
                 &collection,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Right;
+use crate::access::notes::note_denial;
 use crate::actions::Purpose;
 use crate::call::Call;
 use crate::handlers::tokens::{hold_children, write};
@@ -18,7 +19,7 @@ use punctual_base::limits;
 use punctual_model::access::{Token, TokenSpec};
 use punctual_model::command::admin::{PutToken, RevokeToken};
 use punctual_model::command::{Actor, Expect};
-use punctual_oidc::{self as oidc, Attempt, Identity, People, Sso};
+use punctual_oidc::{self as oidc, Attempt, Identity};
 use punctual_wire as wire;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -51,19 +52,6 @@ pub(super) fn routes() -> Vec<Route> {
             .takes::<wire::ExchangeJwt>()
             .gives::<wire::NewToken>(200, "A dry run: the secret is empty."),
     ]
-}
-
-impl Api {
-    /// Turns single sign-on on. Later calls have no effect.
-    pub fn trust(&self, issuers: Sso) {
-        let _set_once = self.sso.set(issuers);
-    }
-
-    /// The issuer at which people sign in, if one is configured.
-    #[must_use]
-    pub fn people(&self) -> Option<&People> {
-        self.sso.get()?.people.as_ref()
-    }
 }
 
 fn not_configured(key: &str) -> Error {
@@ -145,7 +133,7 @@ async fn sign_in(
     if matches!(error.code, Code::Unauthenticated | Code::Forbidden)
         && let Some(route) = api.routes.row(&call.request.method, &call.request.path)
     {
-        api.note_denial(route, &call.actor, error.code);
+        note_denial(api, route, &call.actor, error.code);
     }
     Err(error)
 }

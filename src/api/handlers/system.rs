@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::Api;
+use crate::access::first::has_admin;
 use crate::access::{Login, Right};
 use crate::call::Call;
 use crate::convert::policy;
-use crate::defaults;
+use crate::forward::with_leader_id;
 use crate::handlers::dev_clock;
+use crate::http_jobs::http_worker_runs;
 use crate::issues::{At, Issues};
+use crate::metrics::node::metrics_text;
 use crate::problem::Error;
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
+use crate::{Api, defaults};
 use punctual_model::policy::RetryPolicy;
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
@@ -128,7 +130,7 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     }
     if api.config.login == Login::Required {
         let detail = "this check passes once an admin token exists; a new cluster creates one as soon as its nodes have found each other";
-        checks.push(check("access", api.has_admin(), detail));
+        checks.push(check("access", has_admin(&api), detail));
     }
     checks.extend(http_worker_check(&api));
     if status.is_leader() {
@@ -158,13 +160,13 @@ async fn readiness(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
     }
     let reply = health_reply(checks)?;
     Ok(match status.is_leader() {
-        true => api.with_leader_id(reply, status.term),
+        true => with_leader_id(&api, reply, status.term),
         false => reply,
     })
 }
 
 fn http_worker_check(api: &Api) -> Option<wire::HealthCheck> {
-    let runs = api.http_worker_runs()?;
+    let runs = http_worker_runs(api)?;
     // A leader of level 1 rejects the worker's claims; that must not stall a rolling upgrade.
     let is_upgrading = api.replica.resident().cluster.level() < 2;
     let detail = match runs {
@@ -247,6 +249,6 @@ fn delays(retry: &RetryPolicy, count: u32) -> Vec<wire::RetryDelay> {
 }
 
 async fn metrics(api: Arc<Api>, _: Call) -> Result<Reply, Error> {
-    let text = api.long_read(Api::metrics_text).await?;
+    let text = api.long_read(metrics_text).await?;
     Ok(Reply::raw(200, TEXT, text).with("cache-control", "no-store"))
 }

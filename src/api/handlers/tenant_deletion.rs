@@ -7,7 +7,7 @@ use crate::call::Call;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
-use crate::{Api, defaults};
+use crate::{Api, actions, defaults};
 use punctual_base::time::{Millis, duration};
 use punctual_leader::operations::Count;
 use punctual_model::command::admin::{AdminCommand, DeleteTenant};
@@ -66,7 +66,7 @@ async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         expect: call.expect(None)?,
     });
     let purpose = api.purpose(&call, None)?;
-    let done = api.administer(&call, object, &purpose, command).await?;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
     Ok(Reply {
         status: 202,
         ..began_reply(&api, &call, &done, Count::default())?

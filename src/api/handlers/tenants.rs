@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Right;
-use crate::actions::{Done, unexpected};
+use crate::actions::{self, Done, unexpected};
 use crate::call::Call;
 use crate::convert::queue::{key_limits, key_out, tenant_out, tenant_spec, usage_out};
-use crate::cursor::ListQuery;
-use crate::handlers::{page_of, pauses, precondition, written_reply};
+use crate::cursor::{ListQuery, page_of};
+use crate::handlers::{pauses, precondition, written_reply};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
@@ -189,7 +189,7 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         expect,
     });
     let object = format!("tenant {tenant}");
-    let done = api.administer(&call, object, &purpose, command).await;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await;
     let done = done.map_err(|e| precondition(&call, e))?;
     let first = super::first_written(&done, spec);
     written_reply(&done, &shown_as(&api, &call, &tenant, first)?)
@@ -275,7 +275,7 @@ async fn put_key(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     });
     let purpose = api.purpose(&call, None)?;
     let object = format!("key {tenant}/{key}");
-    let done = api.administer(&call, object, &purpose, command).await?;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
     key_reply(&api, &call, (&tenant, &key), &done)
 }
 

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::kinds::kind_name;
-use super::page_of;
 use super::tenants::key_name;
 use crate::Api;
-use crate::actions::unexpected;
+use crate::actions::{self, unexpected};
 use crate::call::Call;
 use crate::convert::policy;
-use crate::cursor::ListQuery;
+use crate::cursor::{ListQuery, page_of};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
 use crate::reads::{queue_no, tenant_no};
@@ -165,9 +164,14 @@ async fn put(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         spec,
         scope: scope.clone(),
     });
-    let done = api
-        .administer(&call, format!("throttle {scope:?}"), &purpose, command)
-        .await?;
+    let done = actions::admin::administer(
+        &api,
+        &call,
+        format!("throttle {scope:?}"),
+        &purpose,
+        command,
+    )
+    .await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };

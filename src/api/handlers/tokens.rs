@@ -2,25 +2,22 @@
 
 use std::sync::Arc;
 
-use crate::Api;
 use crate::access::{Credential, Right, Rights, hash, is_subset, new_secret, unauthenticated};
-use crate::actions::Purpose;
+use crate::actions::{self, Purpose};
 use crate::call::Call;
-use crate::cursor::ListQuery;
-use crate::defaults;
-use crate::handlers::page_of;
+use crate::cursor::{ListQuery, page_of};
 use crate::issues::{At, Issues};
 use crate::locks::Held;
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Handler, Route, handler};
+use crate::{Api, defaults};
 use punctual_base::ids::TokenId;
 use punctual_base::time::{Millis, Timestamp};
 use punctual_model::access::{Role, Token, TokenSecret, TokenSpec};
 use punctual_model::command::admin::{AdminCommand, PutToken, RevokeToken};
 use punctual_model::command::{Command, Expect};
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 /// The rows. A secret cannot be told again, so none of them takes an `Idempotency-Key`: a repeat finds the name taken.
 #[must_use]
@@ -368,7 +365,7 @@ pub(super) async fn write(
         spec,
         expect,
     });
-    let done = api.administer(call, object, &purpose, command).await?;
+    let done = actions::admin::administer(api, call, object, &purpose, command).await?;
     let token = shown_with_grants(&find(api, call, token.as_str())?);
     // That of a dry run would open nothing.
     let secret = if call.rehearsal.is_some() {
@@ -432,6 +429,6 @@ async fn revoke(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = Purpose::unkeyed(call.reason(None)?);
     let object = format!("token {}", row.id);
     let command = AdminCommand::RevokeToken(RevokeToken { token: row.id });
-    let done = api.administer(&call, object, &purpose, command).await?;
+    let done = actions::admin::administer(&api, &call, object, &purpose, command).await?;
     Ok(Reply::empty().at_index(done.index))
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::access::Right;
+use crate::access::reach::workers_of;
 use crate::actions::Purpose;
 use crate::call::Call;
 use crate::convert::lease::EVERY_QUEUE;
-use crate::cursor::ListQuery;
-use crate::handlers::page_of;
+use crate::cursor::{ListQuery, page_of};
 use crate::problem::{Code, Error};
 use crate::reply::Reply;
 use crate::routes::{Route, handler};
@@ -89,7 +89,7 @@ fn worker(call: &Call) -> Result<WorkerId, Error> {
 
 async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let query = ListQuery::of(&call)?;
-    let seen = api.workers_of(&call.rights, None);
+    let seen = workers_of(&api, &call.rights, None);
     // Tenants may use the same worker id, and a cursor needs distinct names.
     let namesakes = seen.chunk_by(|a, b| a.worker == b.worker);
     let all = namesakes.flat_map(|same| same.iter().enumerate());
@@ -109,7 +109,7 @@ fn not_found(worker: &WorkerId) -> Error {
 
 /// The workers with this id that the caller may stop. Only operators may stop a node's built-in worker.
 fn stoppable(api: &Api, call: &Call, worker: &WorkerId) -> Vec<WorkerSeen> {
-    let mut found = api.workers_of(&call.rights, Some(worker));
+    let mut found = workers_of(api, &call.rights, Some(worker));
     found.retain(|seen| seen.owner.is_some() || call.rights.may(Right::Operate));
     // A worker that stops itself must not stop the workers of tenants that use the same id.
     let own = call.rights.owner();

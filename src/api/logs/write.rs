@@ -143,195 +143,189 @@ fn cost(item: &ReportItem) -> usize {
     }
 }
 
-impl Api {
-    /// `None` for a lease that has ended, or that the caller cannot access. Apply checks each lease again.
-    fn log_targets(
-        &self,
-        call: &Call,
-        worker: &WorkerId,
-        outputs: &[Output],
-    ) -> Vec<Option<Target>> {
-        let now = self.leader.now();
-        let resident = self.replica.resident();
-        let target = |output: &Output| {
-            let named = &output.lease;
-            let lease = resident.leases_on(&named.execution).find(|lease| {
-                (lease.fencing_token, lease.attempt, &lease.worker)
-                    == (named.fencing_token, named.attempt, worker)
-                    && call.rights.reaches_lease(&resident, lease)
-            })?;
-            let is_stored = resident.cluster.level() >= LEVEL && call.rehearsal.is_none();
-            Some(Target {
-                tenant: lease.tenant,
-                stored: lease.log.map_or(0, |log| log.end),
-                max_bytes: if is_stored {
-                    logs::max_bytes(&resident, lease.queue)
-                } else {
-                    0
-                },
-                time_left: resident.lease_ends_at(lease).since(now).to_duration(),
-            })
+/// `None` for a lease that has ended, or that the caller cannot access. Apply checks each lease again.
+fn log_targets(
+    api: &Api,
+    call: &Call,
+    worker: &WorkerId,
+    outputs: &[Output],
+) -> Vec<Option<Target>> {
+    let now = api.leader.now();
+    let resident = api.replica.resident();
+    let target = |output: &Output| {
+        let named = &output.lease;
+        let lease = resident.leases_on(&named.execution).find(|lease| {
+            (lease.fencing_token, lease.attempt, &lease.worker)
+                == (named.fencing_token, named.attempt, worker)
+                && call.rights.reaches_lease(&resident, lease)
+        })?;
+        let is_stored = resident.cluster.level() >= LEVEL && call.rehearsal.is_none();
+        Some(Target {
+            tenant: lease.tenant,
+            stored: lease.log.map_or(0, |log| log.end),
+            max_bytes: if is_stored {
+                logs::max_bytes(&resident, lease.queue)
+            } else {
+                0
+            },
+            time_left: resident.lease_ends_at(lease).since(now).to_duration(),
+        })
+    };
+    outputs.iter().map(target).collect()
+}
+
+/// How many of `len` bytes the rates allow.
+fn log_allowance(api: &Api, target: Target, len: usize, class: Class) -> usize {
+    if len == 0 {
+        return 0;
+    }
+    let (now, wanted) = (api.runtime.clock().monotonic(), len.max(CHUNK_COST_MIN));
+    let taken = api
+        .logs
+        .rates
+        .lock()
+        .take(now, target.tenant, to_u64(wanted), class);
+    Some(to_usize(taken))
+        .filter(|taken| *taken >= CHUNK_COST_MIN)
+        .map_or(0, |taken| taken.min(len))
+}
+
+/// Proposes chunks in order until `deadline`, and returns the results of those that were applied by then.
+async fn store_logs(
+    api: &Api,
+    worker: &WorkerId,
+    items: Vec<ReportItem>,
+    deadline: Instant,
+) -> Result<Vec<ReportResult>, Error> {
+    let mut results = Vec::with_capacity(items.len());
+    let mut left = items.into_iter().peekable();
+    while left.peek().is_some() {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        while let Some(next) = left.next_if(|next| bytes + cost(next) <= COMMAND_BYTES) {
+            bytes += cost(&next);
+            items.push(next);
+        }
+        let worker = worker.clone();
+        let command = Envelope::leader(ReportLeases { worker, items }.into());
+        let store = async {
+            let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
+            let _in_flight = api.logs.in_flight.acquire_many(permits).await;
+            api.leader.submit(vec![command]).await
         };
-        outputs.iter().map(target).collect()
+        let Ok(answers) = timeout_at(deadline, store).await else {
+            break;
+        };
+        match answers?.pop().map(|answer| answer.outcome) {
+            Some(Outcome::Reported(some)) => results.extend(some),
+            _ => break,
+        }
     }
+    Ok(results)
+}
 
-    /// How many of `len` bytes the rates allow.
-    fn log_allowance(&self, target: Target, len: usize, class: Class) -> usize {
-        if len == 0 {
-            return 0;
-        }
-        let (now, wanted) = (self.runtime.clock().monotonic(), len.max(CHUNK_COST_MIN));
-        let taken = self
-            .logs
-            .rates
-            .lock()
-            .take(now, target.tenant, to_u64(wanted), class);
-        Some(to_usize(taken))
-            .filter(|taken| *taken >= CHUNK_COST_MIN)
-            .map_or(0, |taken| taken.min(len))
+/// Stores as much of each output as the rates allow.
+///
+/// # Errors
+/// This node is no longer the leader. Some output may have been stored.
+pub(crate) async fn append_logs(
+    api: &Api,
+    call: &Call,
+    worker: &WorkerId,
+    outputs: &[Output],
+) -> Result<wire::AppendLogsResult, Error> {
+    let mut targets = log_targets(api, call, worker, outputs);
+    if targets.iter().any(Option::is_none) {
+        // A deposed leader must not call a lease lost that its successor has granted.
+        api.consensus.read_barrier().await?;
+        targets = log_targets(api, call, worker, outputs);
     }
+    let has_space = api.check_disk().is_ok();
+    let mut answer = wire::AppendLogsResult::default();
+    let (mut items, mut owners, mut cut) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
+        answer.results.push(first_result(output, target));
+        // After a cut, a later item would turn the bytes before it into a gap.
+        let is_open = |target: &Target| target.max_bytes > 0 && !cut.contains(&output.name());
+        let Some(target) = target.filter(is_open) else {
+            continue;
+        };
+        let (offset, bytes) = output.after(target.stored);
+        let len = match bytes.len() {
+            _ if !has_space => 0,
+            len @ ..=SMALL_BYTES => log_allowance(api, target, len, Class::Small),
+            len => log_allowance(api, target, len, Class::Bulk),
+        };
+        if len < bytes.len() {
+            cut.insert(output.name());
+        }
+        for chunk in target.chunks(offset, bytes.get(..len).unwrap_or_default()) {
+            owners.push((index, chunk.end()));
+            items.push(item(output, chunk));
+        }
+    }
+    let stored = store_logs(api, worker, items, Instant::now() + PATIENCE).await?;
+    if !cut.is_empty() || stored.len() < owners.len() {
+        answer.retry_after_ms = RETRY_AFTER_MS + api.runtime.random_u64() % RETRY_AFTER_MS;
+    }
+    for ((index, end), stored) in owners.into_iter().zip(stored) {
+        match (answer.results.get_mut(index), stored) {
+            (Some(result), ReportResult::Ok { .. }) => result.next_offset = end,
+            (Some(result), ReportResult::LeaseLost { .. }) => {
+                result.status = wire::ReportStatus::LeaseLost
+            }
+            (None, _) => {}
+        }
+    }
+    Ok(answer)
+}
 
-    /// Proposes chunks in order until `deadline`, and returns the results of those that were applied by then.
-    async fn store_logs(
-        &self,
-        worker: &WorkerId,
-        items: Vec<ReportItem>,
-        deadline: Instant,
-    ) -> Result<Vec<ReportResult>, Error> {
-        let mut results = Vec::with_capacity(items.len());
-        let mut left = items.into_iter().peekable();
-        while left.peek().is_some() {
-            let (mut items, mut bytes) = (Vec::new(), 0);
-            while let Some(next) = left.next_if(|next| bytes + cost(next) <= COMMAND_BYTES) {
-                bytes += cost(&next);
-                items.push(next);
+/// Stores the bulk of the output that came with reports. Returns the end of each log, which goes in front of the reports
+/// in their own log entry. So a short job needs no entry of its own.
+pub(crate) async fn last_logs(
+    api: &Api,
+    call: &Call,
+    worker: &WorkerId,
+    outputs: &[Output],
+) -> Vec<ReportItem> {
+    let has_space = api.check_disk().is_ok();
+    let last: BTreeMap<_, _> = outputs.iter().map(Output::name).zip(0..).collect();
+    let (mut bulk, mut ends, mut patience) = (Vec::new(), Vec::new(), PATIENCE);
+    let targets = log_targets(api, call, worker, outputs);
+    for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
+        let Some(target) = target.filter(|t| t.max_bytes > 0 && t.stored < output.end()) else {
+            continue;
+        };
+        patience = patience.min(target.time_left / 4);
+        let allowed = |len, class| {
+            if has_space {
+                log_allowance(api, target, len, class)
+            } else {
+                0
             }
-            let worker = worker.clone();
-            let command = Envelope::leader(ReportLeases { worker, items }.into());
-            let store = async {
-                let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-                let _in_flight = self.logs.in_flight.acquire_many(permits).await;
-                self.leader.submit(vec![command]).await
-            };
-            let Ok(answers) = timeout_at(deadline, store).await else {
-                break;
-            };
-            match answers?.pop().map(|answer| answer.outcome) {
-                Some(Outcome::Reported(some)) => results.extend(some),
-                _ => break,
-            }
+        };
+        let (offset, bytes) = output.after(target.stored);
+        let is_last = last.get(&output.name()) == Some(&index);
+        let end_len = allowed(
+            if is_last {
+                bytes.len().min(SMALL_BYTES)
+            } else {
+                0
+            },
+            Class::Small,
+        );
+        let (body, end) = bytes.split_at(bytes.len() - end_len);
+        let kept = body
+            .get(..allowed(body.len(), Class::Bulk))
+            .unwrap_or_default();
+        bulk.extend(target.chunks(offset, kept).map(|chunk| item(output, chunk)));
+        let end_at = output.end() - to_u64(end_len);
+        ends.extend(target.chunks(end_at, end).map(|chunk| item(output, chunk)));
+        if is_last && end.is_empty() {
+            ends.push(item(output, compress(end_at, &[])));
         }
-        Ok(results)
     }
-
-    /// Stores as much of each output as the rates allow.
-    ///
-    /// # Errors
-    /// This node is no longer the leader. Some output may have been stored.
-    pub(crate) async fn append_logs(
-        &self,
-        call: &Call,
-        worker: &WorkerId,
-        outputs: &[Output],
-    ) -> Result<wire::AppendLogsResult, Error> {
-        let mut targets = self.log_targets(call, worker, outputs);
-        if targets.iter().any(Option::is_none) {
-            // A deposed leader must not call a lease lost that its successor has granted.
-            self.consensus.read_barrier().await?;
-            targets = self.log_targets(call, worker, outputs);
-        }
-        let has_space = self.check_disk().is_ok();
-        let mut answer = wire::AppendLogsResult::default();
-        let (mut items, mut owners, mut cut) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
-            answer.results.push(first_result(output, target));
-            // After a cut, a later item would turn the bytes before it into a gap.
-            let is_open = |target: &Target| target.max_bytes > 0 && !cut.contains(&output.name());
-            let Some(target) = target.filter(is_open) else {
-                continue;
-            };
-            let (offset, bytes) = output.after(target.stored);
-            let len = match bytes.len() {
-                _ if !has_space => 0,
-                len @ ..=SMALL_BYTES => self.log_allowance(target, len, Class::Small),
-                len => self.log_allowance(target, len, Class::Bulk),
-            };
-            if len < bytes.len() {
-                cut.insert(output.name());
-            }
-            for chunk in target.chunks(offset, bytes.get(..len).unwrap_or_default()) {
-                owners.push((index, chunk.end()));
-                items.push(item(output, chunk));
-            }
-        }
-        let stored = self
-            .store_logs(worker, items, Instant::now() + PATIENCE)
-            .await?;
-        if !cut.is_empty() || stored.len() < owners.len() {
-            answer.retry_after_ms = RETRY_AFTER_MS + self.runtime.random_u64() % RETRY_AFTER_MS;
-        }
-        for ((index, end), stored) in owners.into_iter().zip(stored) {
-            match (answer.results.get_mut(index), stored) {
-                (Some(result), ReportResult::Ok { .. }) => result.next_offset = end,
-                (Some(result), ReportResult::LeaseLost { .. }) => {
-                    result.status = wire::ReportStatus::LeaseLost
-                }
-                (None, _) => {}
-            }
-        }
-        Ok(answer)
-    }
-
-    /// Stores the bulk of the output that came with reports. Returns the end of each log, which goes in front of the reports
-    /// in their own log entry. So a short job needs no entry of its own.
-    pub(crate) async fn last_logs(
-        &self,
-        call: &Call,
-        worker: &WorkerId,
-        outputs: &[Output],
-    ) -> Vec<ReportItem> {
-        let has_space = self.check_disk().is_ok();
-        let last: BTreeMap<_, _> = outputs.iter().map(Output::name).zip(0..).collect();
-        let (mut bulk, mut ends, mut patience) = (Vec::new(), Vec::new(), PATIENCE);
-        let targets = self.log_targets(call, worker, outputs);
-        for (index, (output, target)) in outputs.iter().zip(targets).enumerate() {
-            let Some(target) = target.filter(|t| t.max_bytes > 0 && t.stored < output.end()) else {
-                continue;
-            };
-            patience = patience.min(target.time_left / 4);
-            let allowed = |len, class| {
-                if has_space {
-                    self.log_allowance(target, len, class)
-                } else {
-                    0
-                }
-            };
-            let (offset, bytes) = output.after(target.stored);
-            let is_last = last.get(&output.name()) == Some(&index);
-            let end_len = allowed(
-                if is_last {
-                    bytes.len().min(SMALL_BYTES)
-                } else {
-                    0
-                },
-                Class::Small,
-            );
-            let (body, end) = bytes.split_at(bytes.len() - end_len);
-            let kept = body
-                .get(..allowed(body.len(), Class::Bulk))
-                .unwrap_or_default();
-            bulk.extend(target.chunks(offset, kept).map(|chunk| item(output, chunk)));
-            let end_at = output.end() - to_u64(end_len);
-            ends.extend(target.chunks(end_at, end).map(|chunk| item(output, chunk)));
-            if is_last && end.is_empty() {
-                ends.push(item(output, compress(end_at, &[])));
-            }
-        }
-        let _shown_as_dropped = self
-            .store_logs(worker, bulk, Instant::now() + patience)
-            .await;
-        ends
-    }
+    let _shown_as_dropped = store_logs(api, worker, bulk, Instant::now() + patience).await;
+    ends
 }
 
 /// The result of an item before any of it is stored.

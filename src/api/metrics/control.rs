@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::Api;
-use crate::control::summary::health_states;
+use crate::control::summary::{control_summary, health_states};
 use crate::problem::Error;
 use punctual_leader::metric::{Figure, Value};
 use punctual_wire::{BrakeState, FullSummary};
@@ -79,64 +79,62 @@ fn collection_figures(summary: &FullSummary, all: &mut Vec<Figure>) {
     }
 }
 
-impl Api {
-    /// Blocks, as [`Api::control_summary`] does.
-    pub(crate) fn recent_summary(&self) -> Result<Arc<FullSummary>, Error> {
-        let (mut counted, clock) = (self.metrics.counted.lock(), self.runtime.clock());
-        let began = clock.monotonic().0;
-        if counted.1 <= began {
-            let summary = Arc::new(self.control_summary()?);
-            *counted = (
-                summary,
-                began + clock.monotonic().0.saturating_sub(began) * KEPT,
-            );
-        }
-        Ok(Arc::clone(&counted.0))
+/// Blocks, as `control_summary` does.
+pub(crate) fn recent_summary(api: &Api) -> Result<Arc<FullSummary>, Error> {
+    let (mut counted, clock) = (api.metrics.counted.lock(), api.runtime.clock());
+    let began = clock.monotonic().0;
+    if counted.1 <= began {
+        let summary = Arc::new(control_summary(api)?);
+        *counted = (
+            summary,
+            began + clock.monotonic().0.saturating_sub(began) * KEPT,
+        );
     }
+    Ok(Arc::clone(&counted.0))
+}
 
-    pub(super) fn control_figures(&self, all: &mut Vec<Figure>) -> Result<(), Error> {
-        use ControlMetric as M;
-        let (summary, now) = (self.recent_summary()?, self.leader.now().shown());
-        let it = &summary.base;
-        collection_figures(&summary, all);
-        for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
-            all.extend(
-                counts
-                    .iter()
-                    .map(|(label, count)| metric.figure(&[label], Value::Whole(*count))),
-            );
-        }
-        for (metric, value) in [
-            (M::DriftAge, Value::seconds(it.drift_age_ms)),
-            (M::Backlog, Value::Whole(it.backlog)),
-            (M::BacklogAge, Value::seconds(it.backlog_age_ms)),
-            (M::UnknownAge, Value::seconds(it.unknown_age_ms)),
-            (M::Awaiting, Value::Whole(it.awaiting_approval)),
-            (M::ApprovalAge, Value::seconds(it.approval_age_ms)),
-        ] {
-            all.push(metric.figure(&[], value));
-        }
-        for provider in &it.providers {
-            let label = &[provider.name.as_str()];
-            for (metric, value) in [
-                (M::Stale, provider.stale.into()),
-                (
-                    M::Braked,
-                    (provider.breaker == Some(BrakeState::Engaged)).into(),
-                ),
-                (M::Unmanaged, provider.unmanaged),
-                (M::Sent, provider.sent_total),
-                (M::Throttled, provider.throttled_total),
-                (M::Resolved, provider.resolved_total),
-            ] {
-                all.push(metric.figure(label, Value::Whole(value)));
-            }
-            all.extend(
-                provider
-                    .watermark
-                    .map(|at| M::ScanAge.figure(label, Value::seconds(now.since(at.0).0))),
-            );
-        }
-        Ok(())
+pub(super) fn control_figures(api: &Api, all: &mut Vec<Figure>) -> Result<(), Error> {
+    use ControlMetric as M;
+    let (summary, now) = (recent_summary(api)?, api.leader.now().shown());
+    let it = &summary.base;
+    collection_figures(&summary, all);
+    for (metric, counts) in [(M::Resources, &it.resources), (M::Denials, &it.denials)] {
+        all.extend(
+            counts
+                .iter()
+                .map(|(label, count)| metric.figure(&[label], Value::Whole(*count))),
+        );
     }
+    for (metric, value) in [
+        (M::DriftAge, Value::seconds(it.drift_age_ms)),
+        (M::Backlog, Value::Whole(it.backlog)),
+        (M::BacklogAge, Value::seconds(it.backlog_age_ms)),
+        (M::UnknownAge, Value::seconds(it.unknown_age_ms)),
+        (M::Awaiting, Value::Whole(it.awaiting_approval)),
+        (M::ApprovalAge, Value::seconds(it.approval_age_ms)),
+    ] {
+        all.push(metric.figure(&[], value));
+    }
+    for provider in &it.providers {
+        let label = &[provider.name.as_str()];
+        for (metric, value) in [
+            (M::Stale, provider.stale.into()),
+            (
+                M::Braked,
+                (provider.breaker == Some(BrakeState::Engaged)).into(),
+            ),
+            (M::Unmanaged, provider.unmanaged),
+            (M::Sent, provider.sent_total),
+            (M::Throttled, provider.throttled_total),
+            (M::Resolved, provider.resolved_total),
+        ] {
+            all.push(metric.figure(label, Value::Whole(value)));
+        }
+        all.extend(
+            provider
+                .watermark
+                .map(|at| M::ScanAge.figure(label, Value::seconds(now.since(at.0).0))),
+        );
+    }
+    Ok(())
 }

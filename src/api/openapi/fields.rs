@@ -9,39 +9,6 @@ use crate::defaults;
 use punctual_base::time::{Millis, duration};
 use punctual_wire::limits::{self, Bound};
 
-/// The bound on the number of items of a list or map in a request, by type and field.
-pub(crate) fn most_items(schema: &str, field: &str) -> &'static Bound {
-    let is_it = |(of, name, _): &&(&str, &str, &Bound)| *of == schema && *name == field;
-    match field {
-        "labels" | "requires" => &limits::LABELS,
-        // Its row in the table is that of the values.
-        "weights" => &limits::WEIGHTS,
-        _ => limits::FIELDS
-            .iter()
-            .find(is_it)
-            .map_or(&limits::BATCH_ITEMS, |(.., row)| *row),
-    }
-}
-
-/// Query parameters that are numbers: name, row and default.
-pub(crate) const PARAMS: &[(&str, &Bound, Option<u64>)] = &[
-    (
-        "count",
-        &limits::PREVIEW_COUNT,
-        Some(defaults::OCCURRENCES as u64),
-    ),
-    (
-        "minutes",
-        &limits::FORECAST_MINUTES,
-        Some(limits::FORECAST_MINUTES.max),
-    ),
-    ("min_index", &limits::LIMIT_VALUE, None),
-    ("from_index", &limits::LIMIT_VALUE, None),
-    ("page_size", &limits::PAGE_SIZE, Some(defaults::PAGE_SIZE)),
-    ("tail_bytes", &limits::LIMIT_VALUE, None),
-    ("wait_ms", &limits::WAIT_MS, Some(defaults::READ_WAIT_MS)),
-];
-
 /// Query parameters that are one of a few words.
 pub(crate) const CHOICES: &[(&str, &[&str])] = &[
     ("cancel_open", &["request", "now"]),

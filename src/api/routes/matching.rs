@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::call::percent_decode;
+use crate::query::percent_decode;
 use crate::routes::Route;
 
 /// One part of a pattern.

@@ -11,8 +11,9 @@ use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 
 use crate::access::Credential;
-use crate::call::{HEADERS, Request, parse_query};
+use crate::call::{HEADERS, Request};
 use crate::problem::{Code, Error, LimitMet};
+use crate::query::parse_query;
 use crate::reply::Reply;
 use crate::server::connections::Exchange;
 use crate::{Api, ApiConfig};

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use self::places::PLACES;
-use crate::openapi::fields::{CHOICES, PARAMS, PATTERNS};
+use crate::defaults::PARAMS;
+use crate::openapi::fields::{CHOICES, PATTERNS};
 use crate::routes::Route;
 use crate::testing::Node;
 use punctual_base::time::{Millis, duration};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::http_jobs::HttpWorker;
+use crate::http_jobs::{HttpWorker, set_http_worker};
 use crate::testing::Node;
 use punctual_wire::http_call::{DELIVERY_ID_LABEL, KIND, LABEL};
 use punctual_wire::{HttpCall, Warning};
@@ -243,7 +243,7 @@ impl HttpWorker for Stopped {
 #[tokio::test]
 async fn saving_what_cannot_be_delivered_warns_and_a_missing_worker_is_not_ready() {
     let node = Node::leading();
-    node.api.set_http_worker(Some(Arc::new(Stopped)));
+    set_http_worker(&node.api, Some(Arc::new(Stopped)));
     let notify = json!({"http": {"url": "https://example.com/"}});
     let mut body = json!({"http": hook(), "notify": notify});
     let submitted = node
@@ -277,7 +277,7 @@ async fn saving_what_cannot_be_delivered_warns_and_a_missing_worker_is_not_ready
 #[tokio::test]
 async fn without_any_http_worker_saving_warns() {
     let node = Node::leading();
-    node.api.set_http_worker(None);
+    set_http_worker(&node.api, None);
     let body = json!({"http": hook()}).to_string();
     let submitted = node.ask("POST", EXECUTIONS, &body).await.body;
     assert_eq!(submitted["warnings"][0]["code"], "no_http_worker");

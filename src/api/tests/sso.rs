@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::access::{ask, guarded};
 use crate::access::Rights;
+use crate::access::first::has_admin;
 use crate::call::{Call, Request};
 use crate::handlers::sso::start_session;
 use crate::testing::Node;
@@ -87,11 +88,11 @@ async fn an_admin_can_end_all_sessions_but_cannot_get_a_secret_for_the_name() {
 async fn an_admin_session_does_not_count_as_the_clusters_admin_token() {
     let (node, _) = guarded().await;
     let secret = session(&node, Role::Admin, 1).await;
-    assert!(node.api.has_admin());
+    assert!(has_admin(&node.api));
     ask(&node, &secret, "DELETE", "/v1/tokens/root", "")
         .await
         .must(204);
-    assert!(!node.api.has_admin());
+    assert!(!has_admin(&node.api));
 }
 
 #[tokio::test]

@@ -2,16 +2,15 @@
 //!
 //! The browser keeps the attempt's secret in a cookie, so the callback can arrive at any node, but only in the same browser.
 
-use punctual_api::access::Credential;
-use punctual_api::call::percent_decode;
-use punctual_api::reply::Reply;
-use punctual_oidc::{Attempt, loopback_port};
-use punctual_wire::{NewToken, RedeemCode, SsoProvider};
-
 use super::{cookie_named, failed, name_of, pairs, signed_in, wanted};
 use crate::pages::see;
 use crate::show::{encoded, is_local};
 use crate::visitor::{Refused, Visitor, problem, read};
+use punctual_api::access::Credential;
+use punctual_api::query::percent_decode;
+use punctual_api::reply::Reply;
+use punctual_oidc::{Attempt, loopback_port};
+use punctual_wire::{NewToken, RedeemCode, SsoProvider};
 
 /// How long a person has to sign in.
 const ATTEMPT_SECONDS: u64 = 600;

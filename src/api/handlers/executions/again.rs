@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{made_reply, shown_after};
 use crate::Api;
-use crate::actions::unexpected;
+use crate::actions::{self, unexpected};
 use crate::call::Call;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
@@ -12,8 +12,7 @@ use crate::reply::Reply;
 use crate::routes::{Route, handler};
 use punctual_base::time::Timestamp;
 use punctual_model::command::outcome::Outcome;
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 pub(super) fn routes() -> Vec<Route> {
     const REPLAY: &[Code] = &[
@@ -83,7 +82,7 @@ async fn replay(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (tenant, id) = (call.tenant()?, call.execution()?);
     let force = body.force.unwrap_or_default();
     let target = (tenant.clone(), id);
-    let done = api.replay_execution(&call, target, force, &purpose).await?;
+    let done = actions::executions::replay_execution(&api, &call, target, force, &purpose).await?;
     made_reply(&api, &call, &tenant, &done)
 }
 
@@ -112,7 +111,9 @@ async fn reschedule(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         }
     };
     issues.finish()?;
-    let offset = body.due_at.and_then(|_| api.due_offset());
+    let offset = body
+        .due_at
+        .and_then(|_| actions::executions::due_offset(&api));
     move_to(&api, &call, (Some(due_at), offset), body.reason).await
 }
 
@@ -125,9 +126,7 @@ async fn move_to(
     let purpose = api.purpose(call, reason)?;
     let (tenant, id) = (call.tenant()?, call.execution()?);
     let target = (tenant.clone(), id.clone());
-    let done = api
-        .reschedule_execution(call, target, due, &purpose)
-        .await?;
+    let done = actions::executions::reschedule_execution(api, call, target, due, &purpose).await?;
     let Outcome::Written { written, .. } = done.outcome else {
         return Err(unexpected(&done.outcome));
     };

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use self::compact::{Run, alike};
 use super::{shown_after, submitted};
 use crate::Api;
-use crate::actions::Done;
+use crate::actions::{self, Done};
 use crate::call::Call;
-use crate::http_jobs::Requests;
+use crate::http_jobs::{Requests, warnings_about_items};
 use crate::idempotency::keys_of_items;
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
@@ -89,7 +89,8 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             (0..count).map(|i| purpose.item(i)).collect::<Vec<_>>()
         }
     };
-    let warnings = api.warnings_about_items(
+    let warnings = warnings_about_items(
+        &api,
         body.items
             .iter()
             .enumerate()
@@ -102,9 +103,14 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         true => alike(&mut body.items, &traceparents),
         false => Vec::new(),
     };
-    let results = api
-        .submit_executions(&call, &tenant, (body.items, &traceparents), &purposes)
-        .await?;
+    let results = actions::executions::submit_executions(
+        &api,
+        &call,
+        &tenant,
+        (body.items, &traceparents),
+        &purposes,
+    )
+    .await?;
     check_batch_is_open(&results)?;
     let done = results.iter().flatten().flatten();
     let index = done.map(|done| done.index).max();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::Api;
 use crate::call::Call;
+use crate::convert::filters::group_name;
 use crate::problem::{Code, Error};
 use crate::reads::tenant_no;
 use crate::reply::Reply;
@@ -26,27 +27,6 @@ pub(super) fn route() -> Route {
     .reads()
     .gives::<wire::DeadLetterGroups>(200, "The groups, largest first.")
     .refuses(&[Code::TenantNotFound])
-}
-
-/// A group's name in answers.
-#[must_use]
-pub(crate) fn group_name(group: u64) -> String {
-    format!("{group:016x}")
-}
-
-/// Reads the name of a group.
-///
-/// # Errors
-/// What is wrong with it.
-pub(crate) fn group_of(text: &str) -> Result<u64, String> {
-    let number = u64::from_str_radix(text, 16).ok();
-    number
-        .filter(|group| group_name(*group) == text)
-        .ok_or_else(|| {
-            format!(
-                "{text:?} is not a valid group name; use the 16 digits that dead-letters/groups returns"
-            )
-        })
 }
 
 async fn groups(api: Arc<Api>, call: Call) -> Result<Reply, Error> {

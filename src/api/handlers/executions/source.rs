@@ -1,9 +1,9 @@
 //! The two lists behind one: open executions, then final ones, each newest id first.
 
-use super::group_of;
+use crate::convert::filters::{group_of, label_of};
 use crate::convert::operation::operation_of;
 use crate::cursor::ListQuery;
-use crate::handlers::{label_of, range_filter};
+use crate::handlers::range_filter;
 use crate::problem::Error;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_model::execution::ExecutionState;

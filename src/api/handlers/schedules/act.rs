@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::write::shown_after;
 use crate::Api;
-use crate::actions::unexpected;
+use crate::actions::{self, unexpected};
 use crate::call::Call;
 use crate::chains::parents_of;
 use crate::convert::operation::{Care, spec};
@@ -14,7 +14,7 @@ use crate::handlers::operations::began_reply;
 use crate::handlers::{deleted_reply, written_reply};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
-use crate::reads::schedule_rows;
+use crate::reads::{self, schedule_rows};
 use crate::reply::Reply;
 use punctual_base::ids::{ScheduleId, TenantNo};
 use punctual_base::time::Timestamp;
@@ -27,8 +27,7 @@ use punctual_model::schedule::Schedule;
 use punctual_state::history::class_for;
 use punctual_state::reader::lists::Listing;
 use punctual_state::resident::Resident;
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 /// [`wire::ResumeResult`] with all fields of the schedule.
 #[derive(serde::Serialize)]
@@ -41,7 +40,7 @@ struct Resumed {
 pub(super) async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let target = (call.tenant()?, call.schedule()?);
     let purpose = api.purpose(&call, None)?;
-    let done = api.delete_schedule(&call, target, &purpose).await?;
+    let done = actions::schedule_control::delete_schedule(&api, &call, target, &purpose).await?;
     Ok(deleted_reply(&done))
 }
 
@@ -51,7 +50,8 @@ pub(super) async fn pause(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let (tenant, id) = (call.tenant()?, call.schedule()?);
     let until = body.until.map(|i| i.0);
     let target = (tenant.clone(), id.clone());
-    let done = api.pause_schedule(&call, target, until, &purpose).await?;
+    let done =
+        actions::schedule_control::pause_schedule(&api, &call, target, until, &purpose).await?;
     written_reply(&done, &shown_after(&api, &call, (&tenant, &id), &done)?)
 }
 
@@ -79,9 +79,8 @@ pub(super) async fn resume(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let purpose = api.purpose(&call, body.reason)?;
     let (tenant, id) = (call.tenant()?, call.schedule()?);
     let target = (tenant.clone(), id.clone());
-    let done = api
-        .resume_schedule(&call, target, catch_up, &purpose)
-        .await?;
+    let done =
+        actions::schedule_control::resume_schedule(&api, &call, target, catch_up, &purpose).await?;
     let Outcome::Schedule {
         caught_up, skipped, ..
     } = done.outcome
@@ -104,7 +103,8 @@ pub(super) async fn trigger(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let mut body: wire::TriggerSchedule = call.body_or_default()?;
     let purpose = api.purpose(&call, body.reason.take())?;
     let target = (call.tenant()?, call.schedule()?);
-    let done = api.trigger_schedule(&call, target, body, &purpose).await?;
+    let done =
+        actions::schedule_control::trigger_schedule(&api, &call, target, body, &purpose).await?;
     let id = match &done.outcome {
         Outcome::Submitted { execution, .. } => Some(execution),
         Outcome::Fired { created, .. } => created.first(),
@@ -162,12 +162,16 @@ pub(super) async fn backfill(api: Arc<Api>, call: Call) -> Result<Reply, Error> 
             check_successes_are_kept(&reader, &row, from, now)?;
         }
         drop(reader);
-        (row.tenant, api.compile(&call, &tenant, (&row, &status))?)
+        (
+            row.tenant,
+            reads::compile(&api, &call, &tenant, (&row, &status))?,
+        )
     };
     let found = api.long_read(move |api| count_backfill(api, (no, &id), &rule, range));
     let found = found.await?;
     let purpose = api.purpose(&call, body.reason)?;
-    let done = api.begin_operation(&call, &tenant, (wanted, &found), &purpose);
+    let done =
+        actions::operations::begin_operation(&api, &call, &tenant, (wanted, &found), &purpose);
     began_reply(&api, &call, &done.await?, found)
 }
 

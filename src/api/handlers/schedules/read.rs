@@ -2,22 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::Api;
 use crate::access::Right;
 use crate::actions::schedules::upcoming;
 use crate::call::Call;
+use crate::convert::filters::{label_of, state_filter};
 use crate::convert::lease::queue_name_of;
 use crate::convert::rule::{RuleContext, preview_out, rule, warnings};
 use crate::convert::schedule::{created_out, definition_out, ledger_out};
 use crate::convert::{schedule_name, tenant as tenant_name};
 use crate::cursor::ListQuery;
-use crate::defaults;
-use crate::handlers::executions::state_filter;
-use crate::handlers::{label_of, words};
+use crate::handlers::words;
 use crate::issues::{At, Issues};
 use crate::problem::Error;
-use crate::reads::{schedule_rows, tenant_no, total_open};
+use crate::reads::{self, read_schedule, schedule_rows, tenant_no, total_open, view_schedule};
 use crate::reply::Reply;
+use crate::{Api, defaults};
 use punctual_base::ids::{ScheduleId, TenantId};
 use punctual_base::time::date::civil_from_days;
 use punctual_base::width;
@@ -26,11 +25,10 @@ use punctual_calendar::planner::identity;
 use punctual_model::command::outcome::Refusal;
 use punctual_model::schedule::{DayTally, Schedule, ScheduleState, ScheduleStatus};
 use punctual_state::reader::lists::{Listing, Size, has_label};
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 pub(super) async fn get(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
-    let (shown, revision) = api.read_schedule(&call, &call.tenant()?, &call.schedule()?)?;
+    let (shown, revision) = read_schedule(&api, &call, &call.tenant()?, &call.schedule()?)?;
     Ok(Reply::json(200, &shown)?.etag(revision))
 }
 
@@ -85,7 +83,7 @@ pub(super) async fn list(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         let beginning = query.filter("prefix").unwrap_or_default();
         let found = listing.schedules((no, beginning), start, query.size(), keep)?;
         let items = found.items.iter().map(|(row, status)| {
-            let view = api.view_schedule(&call, &tenant, (row, status));
+            let view = view_schedule(api, &call, &tenant, (row, status));
             view.show(status, total_open(status), !query.is_full)
         });
         Ok(wire::Page {
@@ -126,7 +124,7 @@ pub(super) async fn soon(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
             }
             let tenant = owner.id.clone();
             drop(reader);
-            let view = api.view_schedule(&call, &tenant, (&row, &status));
+            let view = view_schedule(api, &call, &tenant, (&row, &status));
             let shown = view.show(&status, total_open(&status), true).base;
             occurrences.extend(shown.status.and_then(|status| status.next).map(|next| {
                 wire::Upcoming {
@@ -174,7 +172,7 @@ pub(super) async fn next(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let count = width::to_usize(count);
     let tenant = call.tenant()?;
     let (row, status) = schedule_rows(&api.replica.read(), &tenant, &call.schedule()?)?;
-    let compiled = api.compile(&call, &tenant, (&row, &status))?;
+    let compiled = reads::compile(&api, &call, &tenant, (&row, &status))?;
     let zones = api.compiler.zones(&api.replica.resident().almanac);
     // A paused schedule shows what it would do if it were resumed now.
     let now = api.leader.now().shown();
@@ -219,7 +217,7 @@ pub(super) async fn occurrences(api: Arc<Api>, call: Call) -> Result<Reply, Erro
     let page = api.long_read(move |api| {
         let (row, status) = schedule_rows(&api.replica.read(), &name, &id)?;
         let now = api.leader.now();
-        let view = api.view_schedule(&call, &name, (&row, &status));
+        let view = view_schedule(api, &call, &name, (&row, &status));
         let lapsed = view.lapsed(&status, now);
         let tenant = row.tenant;
         let listing = Listing::of(&api.replica);

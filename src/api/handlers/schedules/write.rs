@@ -6,20 +6,19 @@ use crate::Api;
 use crate::actions::schedule_batch::Batch;
 use crate::actions::schedule_patch::Patch;
 use crate::actions::schedules::{Body, Put};
-use crate::actions::{Done, Purpose};
+use crate::actions::{self, Done, Purpose};
 use crate::body::{ScheduleBody, ScheduleItems};
 use crate::call::Call;
 use crate::handlers::{precondition, written_reply};
-use crate::http_jobs::Requests;
+use crate::http_jobs::{Requests, warnings_about_items};
 use crate::issues::{At, Issues};
 use crate::problem::{Code, Error};
-use crate::reads::tenant_no;
+use crate::reads::{read_schedule_of, tenant_no};
 use crate::reply::Reply;
 use punctual_base::ids::{Revision, ScheduleId, TenantId};
 use punctual_model::command::Expect;
 use punctual_model::command::outcome::Outcome;
-use punctual_wire as wire;
-use punctual_wire::limits;
+use punctual_wire::{self as wire, limits};
 
 /// What a `PUT` or a patch asks for. `expect` comes with whether it is no more than the revision inside the body.
 fn put_of(
@@ -79,7 +78,7 @@ pub(super) async fn patch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
 
 async fn write(api: &Arc<Api>, call: &Call, put: Put) -> Result<Reply, Error> {
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
-    let done = api.put_schedule(call, put).await;
+    let done = actions::schedules::put_schedule(api, call, put).await;
     let done = done.map_err(|e| precondition(call, e))?;
     written_reply(&done, &shown_after(api, call, (&tenant, &id), &done)?)
 }
@@ -100,7 +99,7 @@ pub(super) fn shown_after(
         } if done.is_replayed => Some((generation, revision)),
         _ => None,
     };
-    let shown = api.read_schedule_of(call, tenant, id, written);
+    let shown = read_schedule_of(api, call, tenant, id, written);
     match (shown, &done.outcome) {
         // It was deleted since; a repeat still gets its first answer.
         (Err(error), Outcome::Schedule { revision, .. })
@@ -148,7 +147,7 @@ pub(super) async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, Error
     let body = Body::Whole(Box::new(body));
     let put = put_of(&call, body, (Expect::Absent, false), purpose)?;
     let (tenant, id) = (put.tenant.clone(), put.id.clone());
-    let done = api.put_schedule(&call, put).await?;
+    let done = actions::schedules::put_schedule(&api, &call, put).await?;
     let mut shown = shown_after(&api, &call, (&tenant, &id), &done)?;
     if is_drawn && call.rehearsal.is_some() {
         // The write will draw another.
@@ -167,17 +166,20 @@ pub(super) async fn batch(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     let tenant = call.tenant()?;
     tenant_no(&api.replica.resident(), &tenant)?;
     api.check_batch(&purpose, tenant.as_str(), body.items.len())?;
-    let warnings = api.warnings_about_items(body.items.iter().map(|item| {
-        let item = &item.0.base;
-        let name = item.schedule_id.as_deref().unwrap_or_default();
-        (tenant.as_str(), name, Requests::of_schedule(item))
-    }));
+    let warnings = warnings_about_items(
+        &api,
+        body.items.iter().map(|item| {
+            let item = &item.0.base;
+            let name = item.schedule_id.as_deref().unwrap_or_default();
+            (tenant.as_str(), name, Requests::of_schedule(item))
+        }),
+    );
     let batch = Batch {
         call: &call,
         tenant,
         purpose: &purpose,
     };
     let items = body.items.into_iter().map(|item| item.0).collect();
-    let items = api.put_schedules(&batch, items).await?;
+    let items = actions::schedule_batch::put_schedules(&api, &batch, items).await?;
     Ok(Reply::json(200, &wire::ScheduleBatchResult { items })?.warning_of(&warnings))
 }

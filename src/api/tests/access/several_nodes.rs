@@ -1,6 +1,7 @@
 //! Rights where a call passes more than one node.
 
 use super::*;
+use crate::access::first::tend_access;
 
 #[tokio::test]
 async fn the_leader_judges_what_other_nodes_pass_on() {
@@ -38,7 +39,7 @@ async fn a_new_cluster_tells_one_admin_token_and_every_node_decides_alike() {
         let told = Arc::clone(&told);
         let tell = Box::new(move |token: &str| told.lock().push(token.to_owned()));
         let first = FirstToken { given: None, tell };
-        Arc::clone(api).tend_access(first)
+        tend_access(Arc::clone(api), first)
     });
     let tended = futures::future::join_all(tended);
     let calls = async {

@@ -1,0 +1,41 @@
+//! Decodes query strings and percent-encoded text.
+
+use crate::problem::Error;
+
+/// Splits and decodes a query string.
+///
+/// # Errors
+/// `invalid_parameter` for text that is no percent-encoded UTF-8.
+pub fn parse_query(text: &str) -> Result<Vec<(String, String)>, Error> {
+    let mut out = Vec::new();
+    for part in text.split('&').filter(|p| !p.is_empty()) {
+        let (name, value) = part.split_once('=').unwrap_or((part, ""));
+        let decode = |t: &str| {
+            percent_decode(&t.replace('+', " ")).ok_or_else(|| {
+                Error::parameter("query", format!("{part:?} is not percent-encoded UTF-8"))
+            })
+        };
+        out.push((decode(name)?, decode(value)?));
+    }
+    Ok(out)
+}
+
+/// Decodes `%41` and the like. `None` for a broken escape or bytes that are no UTF-8.
+#[must_use]
+pub fn percent_decode(text: &str) -> Option<String> {
+    if !text.contains('%') {
+        return Some(text.to_owned());
+    }
+    let mut out = Vec::with_capacity(text.len());
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        if byte != b'%' {
+            out.push(byte);
+            continue;
+        }
+        let high = char::from(bytes.next()?).to_digit(16)?;
+        let low = char::from(bytes.next()?).to_digit(16)?;
+        out.push(u8::try_from(high * 16 + low).ok()?);
+    }
+    String::from_utf8(out).ok()
+}
