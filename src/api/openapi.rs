@@ -301,7 +301,7 @@ fn headers(route: &Route) -> Vec<(&'static str, &'static str)> {
         out.push((
             "Prefer",
             "`return=representation`: each accepted item's result also contains the execution. With \
-             `return=representation; compact`, the response is shorter: an execution that differs from the previous one only in id and revision is replaced by `like_previous: true`.",
+             `return=representation; compact`, the response is shorter: an execution that differs from the previous one only in id and revision has no result of its own, and is listed in `next_ids`.",
         ));
     }
     if route.conditional {

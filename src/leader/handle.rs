@@ -360,7 +360,7 @@ impl Leader {
     /// Now on the leader's replicated clock (what the next entry would be stamped), for remaining times and previews.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        let replicated = self.shared.replica.resident().applied.now;
+        let replicated = self.shared.replica.applied_time();
         let mut clock = self.shared.clock.lock();
         clock.raise(replicated);
         clock.stamp()

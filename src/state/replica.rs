@@ -7,7 +7,7 @@
 //! 2. Effects are delivered after the entry is in the store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -27,8 +27,7 @@ use punctual_model::command::codec;
 use punctual_model::command::outcome::{Effect, Outcome};
 use punctual_model::queue::QueueDefaults;
 use punctual_store::log::{LogBody, LogRecord, Position};
-use punctual_store::value;
-use punctual_store::{Checkpoint, Family, Staging, StateStore, View, WriteBatch, keys};
+use punctual_store::{Checkpoint, Family, Staging, StateStore, View, WriteBatch, keys, value};
 
 /// What the proposer gets for a batch, inside [`EntryAnswer`].
 #[derive(Debug)]
@@ -68,6 +67,8 @@ pub struct Replica {
     /// Whether any queue has defaults: without one a submission need not wait for apply to learn that.
     has_defaults: AtomicBool,
     unflushed_commands: AtomicU64,
+    /// The log time of the last applied entry, for readers that must not wait for apply.
+    applied_time: AtomicI64,
     /// Whoever runs the node calls [`Digests::step`].
     pub digests: Digests,
 }
@@ -83,6 +84,7 @@ impl Replica {
         Ok(Self {
             store,
             has_defaults: AtomicBool::new(!resident.with_defaults.is_empty()),
+            applied_time: AtomicI64::new(resident.applied.now.millis()),
             resident: RwLock::new(resident),
             sink: RwLock::new(Arc::new(NoEffects)),
             durable: AtomicU64::new(durable),
@@ -94,6 +96,20 @@ impl Replica {
     /// Sends effects to `sink` from now on.
     pub fn set_sink(&self, sink: Arc<dyn EffectSink>) {
         *self.sink.write() = sink;
+    }
+
+    /// The log time of the last applied entry. It does not wait for an entry that is being applied.
+    #[must_use]
+    pub fn applied_time(&self) -> Timestamp {
+        Timestamp::from_millis(self.applied_time.load(Ordering::Acquire))
+    }
+
+    /// Updates the values that are read without the lock. The caller holds the write lock.
+    fn publish(&self, resident: &Resident) {
+        self.has_defaults
+            .store(!resident.with_defaults.is_empty(), Ordering::Release);
+        self.applied_time
+            .store(resident.applied.now.millis(), Ordering::Release);
     }
 
     /// Reads memory and store at one entry. Apply waits while the reader lives: hold it for point reads only.
@@ -132,11 +148,6 @@ impl Replica {
             .spec
             .defaults
             .clone()
-    }
-
-    fn note_defaults(&self, resident: &Resident) {
-        self.has_defaults
-            .store(!resident.with_defaults.is_empty(), Ordering::Release);
     }
 
     /// Commands applied since the last flush.
@@ -190,7 +201,7 @@ impl Replica {
         let applied = apply_batch(&mut resident, base, position, &batch)?;
         self.store.write(applied.writes)?;
         self.digests.mark(before, &resident, self.store.as_ref());
-        self.note_defaults(&resident);
+        self.publish(&resident);
         let token = token_of(&resident);
         drop(resident);
         let count = width::to_u64(batch.commands.len());
@@ -294,7 +305,7 @@ impl Machine for Replica {
         self.digests.forget();
         self.store.install(staged)?;
         *resident = Resident::load(self.store.as_ref() as &dyn View)?;
-        self.note_defaults(&resident);
+        self.publish(&resident);
         let applied = resident.as_applied();
         drop(resident);
         self.durable

@@ -41,11 +41,14 @@ pub struct KeyedResult {
     /// The response body that the item would have received alone. Present only with `Prefer: return=representation`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub execution: Option<Execution>,
-    /// Present and `true` in place of `execution`, only with `Prefer: return=representation; compact`. The execution equals
-    /// that of the previous item, except for `execution_id` and `revision`, which is `etag` without its quotes.
+    /// Only with `Prefer: return=representation; compact`: the ids of the next submissions, which have no result of their
+    /// own. Each was created, and its execution differs from this `execution` only in `execution_id` and `revision`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub like_previous: Option<bool>,
-    /// The execution's `ETag`. Present together with `execution` or `like_previous`.
+    pub next_ids: Option<Vec<String>>,
+    /// The revision of each execution in `next_ids`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_revisions: Option<Vec<String>>,
+    /// The execution's `ETag`. Present together with `execution`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etag: Option<String>,
     /// Present and `true` if the item's key in `idempotency_keys` was used before, and this is the stored result.
@@ -58,6 +61,6 @@ pub struct KeyedResult {
 #[schema(as = SubmitBatchResult)]
 #[non_exhaustive]
 pub struct KeyedResults {
-    /// One result for each submission, in request order.
+    /// One result for each submission, in request order. With `Prefer: compact`, a result can cover several: see `next_ids`.
     pub items: Vec<KeyedResult>,
 }

@@ -212,7 +212,7 @@ export class Batcher {
     const request = { method: "POST", target: lane.batchPath, headers, body: this.#bodyOf(items) };
     const response = await this.#connection.send(request, { deadline });
     const results = isObject(response) ? response["items"] : undefined;
-    if (!Array.isArray(results) || results.length !== items.length) return alone(items);
+    if (!Array.isArray(results) || countOf(results) !== items.length) return alone(items);
     const unsettled = this.#resolveAccepted(items, results, lane.isMinimal);
     if (unsettled.length > 0) return this.#afterRejections(lane, unsettled);
     lane.backoff.failures = 0;
@@ -237,28 +237,28 @@ export class Batcher {
   /** Returns the other items with their results. */
   #resolveAccepted(items: Pending[], results: ItemResult[], isMinimal: boolean): [Pending, ItemResult][] {
     const unsettled: [Pending, ItemResult][] = [];
-    let previous: object | undefined;
-    let copy: (() => Record<string, unknown>) | undefined;
-    for (let i = 0; i < items.length; i++) {
-      const result = results[i] ?? undefined;
+    let next = 0;
+    for (const result of results) {
+      const item = items[next++]!;
       const id = result?.execution_id;
-      let execution: object | undefined;
-      if (typeof id !== "string" || result!.result?.problem) {
-        previous = undefined;
-      } else if (isMinimal) {
-        execution = { execution_id: id };
-      } else if (result!.like_previous && previous) {
-        // Callers resume only after this loop, so none has modified `previous` yet.
-        const own = (copy ??= copierOf(previous))();
-        own["execution_id"] = id;
-        own["revision"] = result!.etag?.slice(1, -1);
-        execution = own;
-      } else {
-        previous = execution = result!.execution ?? undefined;
-        copy = undefined;
+      const isAccepted = typeof id === "string" && !result!.result?.problem;
+      const execution = isAccepted && (isMinimal ? { execution_id: id } : result!.execution);
+      if (execution) this.#resolve(item, execution);
+      else unsettled.push([item, result ?? undefined]);
+      const ids = result?.next_ids;
+      if (!Array.isArray(ids)) continue;
+      // Callers resume only after this loop, so none has modified `execution` yet.
+      const copy = execution && copierOf(execution);
+      for (let i = 0; i < ids.length; i++) {
+        if (!copy) {
+          unsettled.push([items[next++]!, undefined]);
+          continue;
+        }
+        const own = copy();
+        own["execution_id"] = ids[i];
+        own["revision"] = result!.next_revisions?.[i];
+        this.#resolve(items[next++]!, own);
       }
-      if (execution) this.#resolve(items[i]!, execution);
-      else unsettled.push([items[i]!, result]);
     }
     return unsettled;
   }
@@ -315,6 +315,13 @@ function batchSize({ queue, requests }: Lane): number {
     characters += queue[count]!.body.length;
     if (characters > BATCH_CHARACTERS_MAX || queue[count]!.isAlone) break;
   }
+  return count;
+}
+
+/** How many submissions the results cover. */
+function countOf(results: ItemResult[]): number {
+  let count = results.length;
+  for (const result of results) if (Array.isArray(result?.next_ids)) count += result.next_ids.length;
   return count;
 }
 

@@ -65,7 +65,13 @@ pub(super) const MAY_LACK: &[(&str, &[&str])] = &[
     ("ScheduleStatus", &["upcoming"]),
     (
         "SubmitResult",
-        &["execution", "like_previous", "etag", "replayed"],
+        &[
+            "execution",
+            "next_ids",
+            "next_revisions",
+            "etag",
+            "replayed",
+        ],
     ),
 ];
 

@@ -101,18 +101,29 @@ async fn a_compact_response_expands_to_the_full_one() {
     let compact = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
     // Repeated items are never left out.
     let full = api.ask_with("POST", BATCH, &body, &prefer).await.must(200);
-    let (mut left_out, mut execution) = (Vec::new(), Value::Null);
-    for (i, result) in compact.body["items"].as_array().unwrap().iter().enumerate() {
-        if result["like_previous"] == true {
-            left_out.push(i);
-            assert_eq!(result.get("execution"), None);
-            execution["execution_id"] = result["execution_id"].clone();
-            execution["revision"] = result["etag"].as_str().unwrap().trim_matches('"').into();
-        } else {
-            execution = result["execution"].clone();
+    let (mut left_out, mut executions) = (Vec::new(), Vec::new());
+    for result in compact.body["items"].as_array().unwrap() {
+        let mut execution = result["execution"].clone();
+        executions.push(execution.clone());
+        for (i, id) in result["next_ids"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .enumerate()
+        {
+            left_out.push(executions.len());
+            execution["execution_id"] = id.clone();
+            execution["revision"] = result["next_revisions"][i].clone();
+            executions.push(execution.clone());
         }
-        assert_eq!(execution, full.body["items"][i]["execution"], "item {i}");
     }
+    let expected = full.body["items"].as_array().unwrap().iter();
+    assert_eq!(
+        executions,
+        expected
+            .map(|result| result["execution"].clone())
+            .collect::<Vec<_>>()
+    );
     assert_eq!(left_out, [1, 2, 4]);
 }
 

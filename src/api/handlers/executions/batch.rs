@@ -7,7 +7,7 @@ mod compact;
 
 use std::sync::Arc;
 
-use self::compact::{Run, alike};
+use self::compact::{Runs, alike};
 use super::{shown_after, submitted};
 use crate::Api;
 use crate::actions::{self, Done};
@@ -78,7 +78,6 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
     issues.finish()?;
     let purpose = api.purpose(&call, None)?;
     let tenant = call.tenant()?;
-    tenant_no(&api.replica.resident(), &tenant)?;
     let purposes = match &body.idempotency_keys {
         Some(keys) => {
             let keys = keys_of_items(&call, keys)?.into_iter();
@@ -111,6 +110,10 @@ async fn submit(api: Arc<Api>, call: Call) -> Result<Reply, Error> {
         &purposes,
     )
     .await?;
+    // Checked only now, because reading the state waits for any entry that is being applied.
+    if results.iter().all(Result::is_err) {
+        tenant_no(&api.replica.resident(), &tenant)?;
+    }
     check_batch_is_open(&results)?;
     let done = results.iter().flatten().flatten();
     let index = done.map(|done| done.index).max();
@@ -148,7 +151,8 @@ fn response(
     results: &[ItemResult],
     shown: &Shown,
 ) -> Result<Reply, Error> {
-    let mut run: Option<Run> = None;
+    let read = |done: &Done| shown_after(api, call, (tenant, &submitted(done)?.1), done);
+    let mut runs = Runs::new(results, &shown.alike);
     let mut accepted = |at: usize, done: &Done| -> Result<wire::KeyedResult, Error> {
         let (written, id) = submitted(done)?;
         let mut item = wire::KeyedResult::default();
@@ -159,33 +163,26 @@ fn response(
             _ => 201,
         };
         item.replayed = (shown.replays && done.is_replayed).then_some(true);
-        if let Some(revision) = run.as_ref().and_then(|run| run.revision_of(at)) {
-            item.like_previous = Some(true);
-            item.etag = Some(format!("\"{revision}\""));
-        } else if shown.executions {
-            let (execution, revision) = shown_after(api, call, (tenant, &id), done)?;
-            if run.as_ref().is_none_or(|run| run.ends_before(at)) {
-                let read = |done: &Done| {
-                    let (_, id) = submitted(done).ok()?;
-                    Some(shown_after(api, call, (tenant, &id), done).ok()?.1)
-                };
-                run = Run::starting_at((at, revision), results, &shown.alike, read);
-            }
+        if shown.executions {
+            let (execution, revision) = read(done)?;
             item.execution = Some(execution.base);
             item.etag = Some(format!("\"{revision}\""));
+            let next = runs.after((at, revision), |done| Some(read(done).ok()?.1));
+            (item.next_ids, item.next_revisions) = next.unzip();
         }
         Ok(item)
     };
     let mut body = wire::KeyedResults::default();
-    body.items = results
-        .iter()
-        .enumerate()
-        .map(|(at, result)| match result {
+    let mut at = 0;
+    while let Some(result) = results.get(at) {
+        let item = match result {
             Ok(Some(done)) => accepted(at, done).unwrap_or_else(|error| rejected(&error)),
             Ok(None) => rejected(&Refusal::Superseded.into()),
             Err(error) => rejected(error),
-        })
-        .collect();
+        };
+        at += 1 + item.next_ids.as_ref().map_or(0, Vec::len);
+        body.items.push(item);
+    }
     let reply = Reply::json(200, &body)?;
     Ok(match shown.executions {
         true => reply.with("preference-applied", "return=representation"),

@@ -5,7 +5,7 @@
 
 use super::ItemResult;
 use crate::actions::Done;
-use punctual_base::ids::Revision;
+use punctual_base::ids::{ExecutionId, Revision};
 use punctual_base::width;
 use punctual_model::command::outcome::{Outcome, Written};
 use punctual_wire as wire;
@@ -38,62 +38,67 @@ fn swap_payloads(items: [&mut wire::SubmitExecution; 2], payloads: &mut [wire::J
     }
 }
 
-/// Consecutive items that are alike, and were created by one log entry.
-pub(super) struct Run {
-    first: usize,
-    last: usize,
-    /// The log index, and the first item's place in that entry. `None` if every item must be read.
-    start: Option<(u64, u64)>,
+/// Finds runs: consecutive items that are alike, and were created by one log entry.
+pub(super) struct Runs<'a> {
+    results: &'a [ItemResult],
+    alike: &'a [bool],
+    /// Items before this one belong to a run that was examined already.
+    examined: usize,
 }
 
-impl Run {
-    /// The run that begins with item `first`, whose execution has `revision`. `read` gives the revision of another item.
-    pub(super) fn starting_at(
+impl<'a> Runs<'a> {
+    pub(super) const fn new(results: &'a [ItemResult], alike: &'a [bool]) -> Self {
+        Self {
+            results,
+            alike,
+            examined: 0,
+        }
+    }
+
+    /// The ids and revisions of the run that follows item `first`, whose execution has `revision`. `read` gives the revision
+    /// of another item. `None` if the next item must be read.
+    pub(super) fn after(
+        &mut self,
         (first, revision): (usize, Revision),
-        results: &[ItemResult],
-        alike: &[bool],
         read: impl Fn(&Done) -> Option<Revision>,
-    ) -> Option<Self> {
-        let index = created(results.get(first)?)?.index;
-        let followers = results.iter().zip(alike).enumerate().skip(first + 1);
-        let (last, done) = followers
-            .map_while(|(at, (result, is_alike))| {
-                let done = created(result).filter(|done| *is_alike && done.index == index)?;
-                Some((at, done))
+    ) -> Option<(Vec<String>, Vec<String>)> {
+        let index = created(self.results.get(first).filter(|_| first >= self.examined)?)?
+            .0
+            .index;
+        let rest = self.results.iter().zip(self.alike).skip(first + 1);
+        let run: Vec<_> = rest
+            .map_while(|(result, is_alike)| {
+                created(result).filter(|(done, _)| *is_alike && done.index == index)
             })
-            .last()?;
-        // Commands keep their order. If the revisions at both ends are as far apart as the items, those between are
-        // consecutive. They are not if a worker has already changed one of the two executions.
+            .collect();
+        self.examined = first + 1 + run.len();
         let place = revision
             .number()
             .checked_sub(Revision::new(index, 0).number())?;
-        let expected = revision.number().checked_add(width::to_u64(last - first));
-        let is_consecutive = read(done).map(Revision::number) == expected;
-        let start = is_consecutive.then_some((index, place));
-        Some(Self { first, last, start })
-    }
-
-    pub(super) const fn ends_before(&self, at: usize) -> bool {
-        self.last < at
-    }
-
-    /// The revision of item `at`, if it follows the run's first item.
-    pub(super) fn revision_of(&self, at: usize) -> Option<Revision> {
-        let (index, place) = self.start.filter(|_| self.first < at && at <= self.last)?;
-        let place = u32::try_from(place + width::to_u64(at - self.first)).ok()?;
-        Some(Revision::new(index, place))
+        let last = u32::try_from(place.checked_add(width::to_u64(run.len()))?).ok()?;
+        // Commands keep their order. If the revisions at both ends are as far apart as the items, those between are
+        // consecutive. They are not if a worker has already changed one of the two executions.
+        if read(run.last()?.0)? != Revision::new(index, last) {
+            return None;
+        }
+        let places = u32::try_from(place).ok()? + 1..=last;
+        let revisions = places.map(|place| Revision::new(index, place).to_string());
+        Some((
+            run.iter().map(|(_, id)| id.to_string()).collect(),
+            revisions.collect(),
+        ))
     }
 }
 
-/// The outcome of an item that this request created.
-fn created(result: &ItemResult) -> Option<&Done> {
+/// The outcome and id of an item that this request created.
+fn created(result: &ItemResult) -> Option<(&Done, &ExecutionId)> {
     let done = result.as_ref().ok()?.as_ref()?;
-    let is_created = matches!(
-        done.outcome,
+    match &done.outcome {
         Outcome::Submitted {
             written: Written::Created,
+            execution,
             ..
-        }
-    );
-    (is_created && !done.is_replayed).then_some(done)
+        } if !done.is_replayed => Some((done, execution)),
+        _ => None,
+    }
 }
